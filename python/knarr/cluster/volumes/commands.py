@@ -131,6 +131,8 @@ async def purge(client: Client, names: Sequence[str], confirm: Callable[[str], N
         await run(client, Request("purge", [], {"entries": by_node}))
     if not names and inventory.silent:
         raise _not_found("not every bin is empty", inventory)
+    if inventory.silent and (claims := [name for name in names if "/" in name]):
+        raise _not_found(f"another bin may still have data of {', '.join(claims)}", inventory)
     if not chosen:
         echo("The bin is empty.")
 

@@ -9,7 +9,7 @@ Options: `node`, `accept`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -22,7 +22,7 @@ from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import read_node, require_no_twin
 from knarr.cluster.volumes.plans import MovePlan
 from knarr.conventions.bin_space import Amount
-from knarr.kits.objects import is_ready, name_of
+from knarr.kits.objects import is_ready, is_terminating, name_of
 
 if TYPE_CHECKING:
     from knarr.agent.volume_jobs.messages import InstallRequest, Measurement, RetireRequest
@@ -105,9 +105,7 @@ class Move:
             raise objects.lost_node_error(volume, old_node, claim)
         if len(set(map(objects.host_of, away.values()))) > 1:
             raise Refusal(f"{', '.join(away)} are on different nodes", "delete their pod, and move one after the other")
-        users = [pod for pod in await objects.pods_of(self._client, away) if pod["spec"].get("nodeName")]
-        await pods.require_replaceable(self._client, users)
-        pods.require_fit(users, node)
+        await self._require_successors_can_run(away)
         directories = (await read_node(self._client, self._node, with_sizes=False))["volumes"]
         for each in away.values():
             require_no_twin(directories, self._node, each)
@@ -116,6 +114,16 @@ class Move:
         self._plan.claims = {name_of(each): claim for claim, each in away.items()}
         await self._context.save()
         return True
+
+    async def _require_successors_can_run(self, claims: Collection[str]) -> None:
+        node = await self._client.get(NODES, self._node)
+        users = [pod for pod in await objects.pods_of(self._client, claims) if pod["spec"].get("nodeName")]
+        await pods.require_replaceable(self._client, users)
+        pods.require_fit(users, node)
+        # A pod that is stopping may have its successor beside it, which must not count twice.
+        staying = [pod for pod in users if not is_terminating(pod)]
+        await pods.require_other_volumes(self._client, staying, node, claims)
+        await pods.require_resources(self._client, staying, node)
 
     async def _require_claims(self) -> None:
         for claim in self._plan.claims.values():
@@ -140,6 +148,7 @@ class Move:
             for transfer, measured in zip(transfers, first, strict=True):
                 await transfer.copy(measured, is_changing=True)
             await self._secure_room(old, [await transfer.measure() for transfer in transfers], copied=first)
+            await self._require_successors_can_run(list(claims.values()))  # The copy may have taken hours.
             tokens = await pods.stop_users(context, old, claims, "moved")
             for transfer, measured in zip(transfers, first, strict=True):
                 await transfer.catch_up(measured["since"], held=list(claims))

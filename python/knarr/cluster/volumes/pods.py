@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from knarr.client import node_fit
 from knarr.client.errors import Conflict, NotFound
 from knarr.client.protocol import Client, Object, Preconditions
 from knarr.client.resources import NODES, PODS
@@ -47,6 +48,23 @@ def require_fit(pods: Iterable[Object], node: Object) -> None:
             raise Refusal(f"{shown} cannot run on node {name}", "change its node selector or affinity first")
         if not placement.tolerates(spec.get("taints"), "NoSchedule", "NoExecute"):
             raise Refusal(f"{shown} does not tolerate the taints of node {name}", "choose another node")
+
+
+async def require_resources(client: Client, pods: Sequence[Object], node: Object) -> None:
+    """Raises Refusal if the node lacks the free resources for the successors of these pods. Also raises ApiError."""
+    arriving = [pod for pod in pods if pod["spec"].get("nodeName") != name_of(node)]
+    if lacking := node_fit.shortage(node, await node_fit.pods_on(client, name_of(node)), arriving):
+        hint = "make room there, or choose another node. To transfer the data anyway, scale the workload to zero first"
+        raise Refusal(f"node {name_of(node)} lacks {lacking} for pod {', '.join(map(name_of, arriving))}", hint)
+
+
+async def require_other_volumes(client: Client, pods: Iterable[Object], node: Object, moved: Collection[str]) -> None:
+    """Raises Refusal if a pod has a claim, besides the `moved` ones, that the node cannot mount. Raises ApiError."""
+    for pod in pods:
+        for claim, volume in (await node_fit.volumes_of(client, pod)).items():
+            if claim not in moved and not node_fit.reaches(node, volume):
+                message = f"pod {name_of(pod)} also uses the claim {claim}, which node {name_of(node)} cannot mount"
+                raise Refusal(message, "choose another node, or take that claim out of the pod first")
 
 
 def in_use_error(claim: str, pods: Iterable[str]) -> Refusal:

@@ -10,7 +10,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import NAMESPACES
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import binding, copies, objects, partners, pods, room
-from knarr.cluster.volumes.agents import Agent
+from knarr.cluster.volumes.agents import Agent, NodeUnreachable
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import Inventory, read_inventory, require_no_twin
 from knarr.cluster.volumes.plans import ClaimPlan, RestorePlan
@@ -18,7 +18,7 @@ from knarr.cluster.volumes.questions import Question
 from knarr.cluster.volumes.source_choice import SourceChoice
 from knarr.cluster.volumes.sources import Source
 from knarr.conventions.bin_space import Amount
-from knarr.kits.objects import is_ready, name_of
+from knarr.kits.objects import is_ready, is_terminating, name_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +88,8 @@ async def make_plan(context: Context) -> None:
     placed = next((index for index, volume in enumerate(volumes) if volume), 0)
     chosen = _choose_node(context, parts[placed], volumes[placed], old_nodes[placed], inventory)
     node = await binding.require_volume_node(client, chosen)
+    if why := inventory.silent.get(chosen):  # The node's directories are unknown, so the checks below would pass.
+        raise NodeUnreachable(f"node {chosen} does not list its volumes: {why}")
     for part, volume, old_node in zip(parts, volumes, old_nodes, strict=True):
         await _check_pods(context, part.claim, volume, old_node, node)
         is_adopted = volume is not None and (part.source.id, part.source.node) == (name_of(volume), chosen)
@@ -193,6 +195,8 @@ async def _check_pods(
         to_delete = [pod for pod in of_claim if pod["metadata"]["uid"] in uids]
     else:
         pods.require_fit(of_claim, node)
+        if is_ready(old_node):  # Otherwise the pods are down already, so they lose nothing by waiting for room.
+            await pods.require_resources(context.client, [pod for pod in of_claim if not is_terminating(pod)], node)
         to_delete = [pod for pod in of_claim if pod["spec"].get("nodeName") not in (None, name_of(node))]
     if to_delete and not context.options["stop_pods"]:
         raise pods.in_use_error(claim, map(name_of, to_delete))

@@ -84,9 +84,9 @@ def forecast(report: Disks, need: Need, in_use: set[str]) -> Forecast:
             found.stays_low |= bin_space.is_low(disk, amount)
     found.later = {each["name"]: _describe(each) for each in sources if each["name"] in lost}
     if not report.get("has_bin", True):
-        for each in replaced:
-            claim = need.replaced[each["name"]]
-            found.later[claim] = f"the present data of claim {claim} ({_size(each)})"
+        for volume in replaced:
+            claim = need.replaced[volume["name"]]
+            found.later[claim] = f"the present data of claim {claim} ({_size(volume)})"
     return found
 
 

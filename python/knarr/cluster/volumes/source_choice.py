@@ -77,7 +77,7 @@ class SourceChoice:
         if source is None:
             raise self._nothing_found(available)
         if self._silent_nodes and not self._wanted:
-            self.warnings.append(f"a bin may have newer data: {self._silent_nodes}")
+            self._check_silent_nodes(source)
         if self._wanted in UNSPECIFIC and (unknown := [each for each in available if not each.claim]):
             shown = "; ".join(map(str, unknown[:NAMED_SOURCES_MAX]))
             self.warnings.append(f"data of an unknown claim may be newer (see `knarr volume list`): {shown}")
@@ -105,6 +105,16 @@ class SourceChoice:
     def _silent_nodes(self) -> str:
         return "; ".join(f"node {name} was not asked, because {why}" for name, why in self._inventory.silent.items())
 
+    def _check_silent_nodes(self, source: Source) -> None:
+        """Refuse to choose while a bin cannot be read.
+
+        If the claim's own node is lost, its newest data is known to be there, so no bin matters.
+        """
+        message = f"a bin may have newer data: {self._silent_nodes}"
+        if self._volume is None or name_of(self._volume) in self._inventory.claimed:
+            raise Refusal(message, f"wait for that node, or take {source} with --from {source.short_id}")
+        self.warnings.append(message)
+
     async def _read_backups(self, local_sources: Sequence[Source]) -> None:
         context = self._context
         wanted = self._wanted
@@ -118,7 +128,10 @@ class SourceChoice:
             except (Refusal, ResticError) as error:
                 if wanted or not any(each.claim == self._claim and each.note == "deleted" for each in local_sources):
                     raise
-                self.warnings.append(f"the backups cannot be read: {error}")
+                message = f"the backups cannot be read: {error}"
+                if self._has_present_data:  # The claim was created again, so its backups may be newer than the bin.
+                    raise Refusal(message, "repair that, or take the deleted claim's data with --from bin") from None
+                self.warnings.append(message)
 
     async def _check_lost_backups(self, source: Source | None) -> None:
         """Refuse to take an older backup in place of one that is damaged or gone.

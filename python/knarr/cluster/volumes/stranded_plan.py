@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from knarr.agent.pods.resources import pod_total
+from knarr.client import node_fit
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.client.resources import PODS
@@ -29,9 +28,8 @@ from knarr.cluster.volumes.tasks import Request, State, Task
 from knarr.conventions.bin_space import Amount
 from knarr.conventions.volume_backups import BackupResult
 from knarr.conventions.volume_directories import left_behind
-from knarr.kits.objects import annotations_of, at, controller_uid, has_ended, is_ready, name_of
+from knarr.kits.objects import annotations_of, controller_uid, has_ended, is_ready, name_of
 from knarr.kits.restic import ResticError
-from knarr.kits.text.quantity import quantity
 
 PARALLEL_CLAIMS: Final = 4  # Each claim runs a restic process on this master.
 EXPLAINED_NODES_MAX: Final = 3
@@ -191,12 +189,7 @@ class StrandedPlanner:
         return [*(pod for pod in self._pods if pod["spec"].get("nodeName") == node), *self._planned_pods.get(node, ())]
 
     def _has_capacity(self, node: str, users: Sequence[Object]) -> bool:
-        requested: Counter[str] = Counter()
-        for pod in (*self._pods_on(node), *users):
-            requested.update(pod_total(pod["spec"], "requests"))
-        allocatable = at(self._inventory.nodes[node], "status", "allocatable") or {}
-        units = {"cpu": 1000, "memory": 1}  # the units of `pod_total`
-        return all(requested[key] <= quantity(allocatable[key]) * units[key] for key in units.keys() & allocatable)
+        return not node_fit.shortage(self._inventory.nodes[node], self._pods_on(node), users)
 
     async def _reserve(self, name: str, users: Sequence[Object], backups: Sequence[Source]) -> None:
         """Count these backups against a node's disk. Raises Refusal if the node cannot take them."""

@@ -212,7 +212,8 @@ async def test_purge_deletes_only_what_was_named_and_confirmed(world, capsys):
     assert capsys.readouterr().out == ""
     await asyncio.sleep(61)
     world.set_ready("b", False)
-    await run(world, commands.purge, ["shop/kept"], len)
+    with pytest.raises(Refusal, match="another bin may still have data of shop/kept; node b was not asked"):
+        await run(world, commands.purge, ["shop/kept"], len)
     assert "The bin is empty" not in capsys.readouterr().out
     with pytest.raises(Refusal, match="not every bin is empty; node b was not asked, because it is not ready"):
         await run(world, commands.purge, [], decline)

@@ -157,6 +157,22 @@ def change(resource, name, patch, namespace=""):
     return lambda world: world.api.change(resource, name, patch, namespace) and None
 
 
+def with_unmovable_claim(world):
+    world.add_claim("shop/logs")
+    world.add_pod("x", claims=[CLAIM, "shop/logs"])
+
+
+def needing(resource, amount):
+    """Node b has 2 CPUs and 2Gi of memory, and a pod there requests half of each."""
+
+    def arrange(world):
+        world.api.change(NODES, "b", {"status": {"allocatable": {"pods": "9", "cpu": "2", "memory": "2Gi"}}})
+        world.add_pod("there", "b", claims=[], overhead={"cpu": "1", "memory": "1Gi"})
+        world.add_pod("x", overhead={resource: amount})
+
+    return arrange
+
+
 TAINT = {"key": "k", "effect": "NoSchedule"}
 REFUSALS = {
     "there is no node b": lambda world: world.api.remove(NODES, "b"),
@@ -164,6 +180,10 @@ REFUSALS = {
     "node b has no directory for local": change(NODES, "b", {"metadata": {"annotations": None}}),
     "node b is cordoned": change(NODES, "b", {"spec": {"unschedulable": True}}),
     "pod db does not tolerate the taints": change(NODES, "b", {"spec": {"taints": [TAINT]}}),
+    "node b lacks cpu (1500m needed, 1 free) for pod db, x": needing("cpu", "1500m"),
+    "node b lacks memory (2Gi needed, 1Gi free)": needing("memory", "2Gi"),
+    "node b lacks example.com/gpu (1 needed, 0 free)": needing("example.com/gpu", "1"),
+    "pod x also uses the claim shop/logs, which node b cannot mount": with_unmovable_claim,
     "pod x cannot run on node b": lambda world: world.add_pod("x", nodeSelector={objects.HOSTNAME: "a"}),
     "pod x uses the claim, and has no controller": lambda world: world.add_pod("x", has_controller=False),
     "node a, which has the volume of shop/data, is not ready": lambda world: world.set_ready("a", False),
@@ -186,6 +206,13 @@ async def test_a_refused_move_touches_nothing(world, error):
     state = await world.run("move", REFUSALS[error](world) or [CLAIM], node="b")
     assert error in state.error
     assert (set(world.steps), state.messages) == ({"patch configmaps"}, [])
+
+
+@on_jumping_clock
+async def test_no_pod_is_stopped_if_the_new_node_fills_up_during_the_copy(world):
+    world.at("end of the first pass", lambda: needing("cpu", "2")(world))
+    assert_undone(world, await world.run("move", node="b"), "node b lacks cpu")
+    assert "delete pods db" not in world.steps
 
 
 @on_jumping_clock

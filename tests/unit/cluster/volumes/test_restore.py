@@ -326,10 +326,46 @@ async def test_without_its_node_a_deleted_claim_goes_to_the_only_one_or_is_refus
     world.delete_claim()
     world.add_node("c")
     world.set_ready("a", False)
-    assert (await world.restore()).error == "node a, which had this volume, is not ready here"
+    assert (await world.restore(source="backup")).error == "node a, which had this volume, is not ready here"
     world.set_ready("b", False)
     state = await world.restore(source="backup")
     assert (world.data(), len(state.messages)) == (("c", FIRST), 2)
+
+
+@pytest.mark.parametrize("is_created_again", [False, True])
+@on_jumping_clock
+async def test_an_older_backup_is_not_chosen_while_a_bin_cannot_be_read(world, is_created_again):
+    await back_up_and_change(world)
+    world.delete_claim()
+    world.set_ready("a", False)
+    if is_created_again:
+        world.add_claim(node="b", content="", name="pvc-again")
+    state = await world.restore(node="b")
+    assert state.error.startswith("a bin may have newer data: node a was not asked")
+    await world.restore(node="b", source=state.hint.rpartition("--from ")[2])
+    assert world.data() == ("b", FIRST)
+
+
+@on_jumping_clock
+async def test_present_data_is_not_replaced_from_the_bin_while_the_backups_cannot_be_read(world):
+    await back_up_and_change(world)
+    world.delete_claim()
+    world.add_claim(content="newer", name="pvc-again")
+    world.restic_errors["snapshots"] = "bad index"
+    state = await world.restore()
+    assert state.hint.endswith("--from bin") and world.data() == ("a", {"file": "newer"})
+    await world.restore(source="bin")
+    assert world.data() == ("a", SECOND)
+
+
+@on_jumping_clock
+async def test_a_running_pod_is_not_restored_onto_a_node_without_room_for_it(world):
+    await world.back_up()
+    world.add_pod(overhead={"memory": "2Gi"})
+    world.api.change(NODES, "b", {"status": {"allocatable": {"pods": "9", "memory": "1Gi"}}})
+    assert "node b lacks memory" in (await world.restore(node="b", stop_pods=True)).error
+    world.set_ready("a", False)
+    assert (await world.restore(node="b", stop_pods=True)).phase == "done"
 
 
 @on_jumping_clock

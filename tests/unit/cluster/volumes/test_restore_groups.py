@@ -280,6 +280,7 @@ async def test_no_pod_is_stopped_that_keeps_a_deleted_claim_alive(world, operati
     await back_up_and_change(world)
     copy = "end of the fetch" if operation == "restore" else "end of the first pass"
     delete() if when == "before" else world.at(copy, delete)
-    state = await world.run(operation, [CLAIM], **request(node="b", only=True).options)
+    claims = [CLAIM, WAL] if operation == "move" else [CLAIM]
+    state = await world.run(operation, claims, **request(node="b", only=True).options)
     assert f"claim shop/{deleted} is being deleted" in state.error
     assert (world.pods(), contents(world), copy in world.steps) == (["db"], ["second"] * 2, when != "before")
