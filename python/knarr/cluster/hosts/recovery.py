@@ -95,11 +95,12 @@ def require_lost_quorum(
 
 
 def peer_applied_index(config: Config, peer: Peer) -> int:
-    """The last entry that a master has applied; 0 if it does not respond."""
+    """The last entry that a master has applied. Raises Refusal if it does not say, because it may have more data."""
     try:
         return int(call_at(config, peer.address, "GET", MEMBERS)["standing"].get("applied", 0))
-    except ApiError, Refusal:
-        return 0
+    except (ApiError, Refusal) as error:
+        message = f"the master at {peer.address} does not say how much of the cluster's data it has: {error.message}"
+        raise Refusal(message, "check `knarr status` there. If it is of no use, stop it or its host") from None
 
 
 def own_applied_index(config: Config, record: GroupRecord) -> int:

@@ -128,7 +128,15 @@ def test_a_better_master_prevents_a_recovery(
     assert not world.steps
 
 
-@pytest.mark.parametrize("peer", ["level", "silent", "of an earlier group"])
+def test_a_master_that_does_not_say_how_much_data_it_has_prevents_it(world, tmp_path, said):
+    config = member_of(tmp_path, B, C, D, E, group=SECOND)
+    world.add_peer(B, SECOND, False)
+    with refused("does not say how much", "stop it"):
+        recovery.recover(config, said)
+    assert not world.steps
+
+
+@pytest.mark.parametrize("peer", ["level", "of an earlier group"])
 def test_a_master_without_more_data_does_not_prevent_it(world, tmp_path, said, peer):
     config = member_of(tmp_path, B, C, D, E, group=SECOND)
     world.add_peer(B, *((FIRST, True) if "earlier" in peer else (SECOND, False)))
