@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Final
 
 from knarr.client.errors import ApiError
@@ -19,16 +20,29 @@ _SECONDS_MAX: Final = 1.0  # the timeout for each master
 def require_no_last_copies(config: Config) -> None:
     """Raises Refusal if a pod's open files may be the last copy of a deleted volume's data.
 
-    A failed read is ignored, because a host must be able to stop without the API.
+    A host must be able to stop without the API. Its own disks then show whether a volume's directory is gone.
     """
     if not config.real or role_process(config, "agent") is None:
         return
     try:
         node = call(config, "GET", NODES.path("", config.node_name), seconds=_SECONDS_MAX)
     except ApiError, Refusal:
+        _require_directories(config)
         return
     if pods := sorted({each.pod for each in directory_reports(node).values() if each.pod}):
         raise Refusal(
             f"the directory of a volume is gone, and pod {format_names(pods)} may hold the only copy of it",
             "save what the pod can still export; `knarr why -A` says how to go on. To stop anyway, add --yes",
+        )
+
+
+def _require_directories(config: Config) -> None:
+    from knarr.agent.local_volumes import LocalVolumes  # Imported late, because the API usually responds.
+
+    volumes = LocalVolumes(config.paths.data_dir, Path(config.volumes_dir) if config.volumes_dir else None)
+    if gone := [name for name in volumes.names() if not volumes.copies(name)]:
+        raise Refusal(
+            f"the directory of the volume {format_names(gone)} is gone, and the API does not say whether a pod holds"
+            " the only copy of it",
+            "save what its pod can still export. To stop anyway, add --yes",
         )

@@ -5,14 +5,16 @@ Method: the whole command runs on the healthy master of conftest.py, after one c
 import json
 import time
 from base64 import b64encode
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from click.testing import CliRunner
+from knarr.agent.local_volumes import LocalVolumes
 from knarr.cli.verbs import down
 from knarr.client.errors import ConnectionFailed
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PODS, SECRETS
 from knarr.cluster import encryption
+from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.status import history_status
 from knarr.conventions import node_reports, planned_stops
@@ -144,6 +146,13 @@ def test_down_needs_consent_to_end_a_pod_whose_directory_is_gone(host, monkeypat
 
     assert "pod db-0 may hold the only copy" in stop("db-0").message and not stops
     assert stop("db-0", "--yes") is stop("") is None and len(stops) == 2
+
+    monkeypatch.setattr("knarr.cluster.status.open_files.call", Mock(side_effect=Refusal("no master responds")))
+    assert stop("db-0") is None and len(stops) == 3
+    records = LocalVolumes(host.config.paths.data_dir).records
+    records.mkdir()
+    (records / "pvc-1.json").write_text("{}")
+    assert "the directory of the volume pvc-1 is gone" in stop("db-0").message and len(stops) == 3
 
 
 def test_the_whole_verdict_keeps_the_notes_of_why(host, monkeypatch):
