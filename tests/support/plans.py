@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from knarr.planning.report import PlanReport
 
 Object = dict[str, Any]
 
@@ -41,3 +45,13 @@ def service(name: str, **spec: Any) -> Object:
 def budget(name: str, **spec: Any) -> Object:
     fields = {"selector": {"matchLabels": {"app": name}}, **spec}
     return {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": name}, "spec": fields}
+
+
+def skip_plans(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give each release a plan that finds nothing. A real plan would start a process each time."""
+    report = PlanReport(change="", objects=(), workloads=(), harms=(), assumptions=(), unread=())
+    monkeypatch.setattr("knarr.releasing.preparing.rehearse", lambda *_, **__: report)
+
+
+def break_plans(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
+    monkeypatch.setattr("knarr.releasing.preparing.rehearse", Mock(side_effect=error))

@@ -15,8 +15,13 @@ from knarr.compose.convert import Application
 from knarr.compose.names import PART_OF, reference_to
 from knarr.compose.removal import CLAIM
 from knarr.compose.stored import MANAGED, Stored
-from knarr.kits.objects import Object, name_of
+from knarr.conventions.served_hosts import PATH as SERVED_HOSTS_PATH
+from knarr.conventions.served_hosts import served_hosts
+from knarr.kits.objects import Object, name_of, namespaced_name, uid_of
+from knarr.kits.text.wording import format_names
+from knarr.releasing.server_checks import NotRead, ask_server
 
+_OTHER_HOST: Final = "choose another `host` in `x-knarr`"
 #: These errors from a pod's dry run are ignored, because they do not apply to the real pod. A controller creates the
 #: real pod, using the controller's permissions. And the real pod replaces a running pod, which frees its quota.
 _UNRELATED_REFUSAL: Final = re.compile(
@@ -111,19 +116,37 @@ def check_pods_admitted(stored: Stored, components: Sequence[Component]) -> None
                 raise Refusal(problem, "nothing was changed; remove what the namespace does not allow") from None
 
 
-def check_host_names(stored: Stored, objects: Sequence[Object]) -> None:
-    """Raises Refusal if another Ingress serves one of the project's host names, as far as the user can see."""
+def check_host_names(stored: Stored, objects: Sequence[Object]) -> list[str]:
+    """Raises Refusal if another Ingress serves one of the project's host names. Also raises ApiError.
+
+    Returns a clause about the new host names that could not be checked.
+    """
     wanted = {each["spec"]["rules"][0]["host"] for each in objects if each["kind"] == "Ingress"}
+    if not wanted:
+        return []
+    own = stored.own("Ingress")
     try:
-        ingresses = finish(stored.client.list(resources.INGRESSES))["items"] if wanted else []
+        ingresses = finish(stored.client.list(resources.INGRESSES))["items"]
+        unseen = []
     except Forbidden:
-        return
-    own = {each["metadata"]["uid"] for each in stored.own("Ingress")}
-    for ingress in (each for each in ingresses if each["metadata"]["uid"] not in own):
-        for rule in ingress["spec"].get("rules") or ():
-            paths = {each.get("path", "/") for each in (rule.get("http") or {}).get("paths") or ()}
-            if rule.get("host") in wanted and "/" in paths:
-                other = f"{ingress['metadata']['namespace']}/{name_of(ingress)}"
-                raise Refusal(
-                    f"the Ingress {other} already serves {rule['host']}", "choose another `host` in `x-knarr`"
-                )
+        ingresses = stored.list_of(resources.INGRESSES, {})
+        unseen = sorted(wanted.difference(*map(served_hosts, own)))
+    own_uids = set(map(uid_of, own))
+    for ingress in (each for each in ingresses if uid_of(each) not in own_uids):
+        if taken := wanted & served_hosts(ingress):
+            raise Refusal(f"the Ingress {namespaced_name(ingress)} already serves {min(taken)}", _OTHER_HOST)
+    return _check_other_namespaces(stored, unseen) if unseen else []
+
+
+def _check_other_namespaces(stored: Stored, hosts: Sequence[str]) -> list[str]:
+    """Have the server check host names, for a user who may not list all Ingresses."""
+    question = f"whether another namespace serves {format_names(hosts)}"
+    try:
+        answer = ask_server(stored.client, SERVED_HOSTS_PATH, {"namespace": stored.namespace, "hosts": ",".join(hosts)})
+    except NotRead as error:
+        return [f"{question}: {error}"]
+    if answer is None:
+        return [f"{question}: you may not list its Ingresses"]
+    if answer["hosts"]:
+        raise Refusal(f"an Ingress of another namespace already serves {answer['hosts'][0]}", _OTHER_HOST)
+    return []

@@ -12,6 +12,7 @@ from knarr.compose.stored import DATA, WORKLOADS, service_of
 from knarr.diagnosis.data_table import runs_pods
 from knarr.kits.objects import Object, name_of
 from knarr.planning.report import Harm, ObjectChange, PlanReport, Unknown, WorkloadChange
+from knarr.releasing.problems import not_read
 
 
 @dataclass(slots=True)
@@ -27,12 +28,13 @@ class ProjectChange:
     # The workloads whose VOLUME data moves into a claim before the release. The plan's own search for hidden data does
     # not know of that move, so only `hidden_data` counts for these workloads.
     moved: Sequence[str] = ()
+    unread: Sequence[str] = ()  # a clause about each of the checks of `up` that could not be made
 
     def complete(self, report: PlanReport) -> PlanReport:
-        """Add the harms that only `up` finds to the report, and drop duplicates, so that each cause has one harm."""
+        """Add the findings that only `up` finds to the report, and drop duplicates, so that each cause has one harm."""
         found = [each for each in report.harms if each.type != "data-hidden" or each.name not in self.moved]
         harms = [*self._without_name_services(found), *self._further_hidden_data(found)]
-        return replace(report, harms=tuple(sorted(harms)))
+        return replace(report, harms=tuple(sorted(harms)), unknowns=(*report.unknowns, *map(not_read, self.unread)))
 
     def _further_hidden_data(self, harms: Sequence[Harm]) -> Iterator[Harm]:
         """The `data-hidden` harms that `up` finds and the plan does not.

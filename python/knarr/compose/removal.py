@@ -9,12 +9,14 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import wait_until
 from knarr.compose.deployed import DEPENDS_ON as DEPENDS_ON
 from knarr.compose.deployed import dependents_first
+from knarr.compose.mount_records import changed_annotations
 from knarr.compose.names import object_name, reference_to
 from knarr.compose.stored import DATA, ONE_OFF, ROUTES, WORKLOADS, Stored, service_of
 from knarr.compose.waiting import Show
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object, labels_of, name_of
 from knarr.releasing.missing_data import find_missing_data
+from knarr.releasing.server_checks import NotRead
 
 CLAIM: Final = "PersistentVolumeClaim"
 
@@ -22,15 +24,23 @@ CLAIM: Final = "PersistentVolumeClaim"
 def require_no_last_copies(stored: Stored, workloads: Sequence[Object]) -> None:
     """Raises Refusal if a pod of these workloads may hold the last copy of a volume's data. Raises ApiError.
 
-    That is the case if the volume's directory was deleted while the pod was running.
+    That is the case if the volume's directory was deleted while the pod was running, or if that cannot be checked.
     """
-    for each in find_missing_data(stored.client, workloads):
+    try:
+        missing = find_missing_data(stored.client, workloads)
+    except NotRead as error:
+        problem = f"cannot check whether a pod holds the only copy of its data: {error}"
+        raise Refusal(problem, "remove the cause, or take the risk with --yes") from None
+    for each in missing:
         if each.last_copy:
             raise Refusal(each.last_copy, f"{each.rescue_hint}. To stop it anyway, add --yes")
 
 
 def stop_workloads(stored: Stored, workloads: Sequence[Object], show: Show, seconds: float) -> None:
     """Stop the workloads, each before the workloads that it depends on. Raises Refusal, ApiError."""
+    for claim in stored.own(CLAIM) if workloads else ():
+        if annotations := changed_annotations(claim, workloads):
+            stored.patch(claim, {"metadata": {"annotations": annotations}})
     for group in dependents_first(workloads):
         _delete_and_wait(stored, group, seconds)
         for each in group:

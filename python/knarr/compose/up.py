@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from knarr.client.http import HttpClient
 from knarr.client.resources import NAMESPACES
 from knarr.client.wire import finish
-from knarr.compose import deleted_volumes, docker_volumes
+from knarr.compose import checks, deleted_volumes, docker_volumes
 from knarr.compose.changed_keys import changed_keys
 from knarr.compose.component import Component
 from knarr.compose.deployed import DEPENDS_ON, is_running
@@ -120,17 +120,22 @@ class Up(Change):
     def note_earlier_data(self, real: HttpClient) -> None:
         """Look for earlier data of the new volumes, among the nodes' deleted volumes and among Docker's volumes.
 
+        This also notes each check that cannot be made, including that of the host names.
+
         real: a client of the real cluster, because a plan's copy has no nodes.
         """
         differences = self.differences
         application = differences.application
         new = differences.new_claims()
-        binned = deleted_volumes.find(real, self.namespace, new, self._output.warn)
-        for name in (each for each in new if each in binned.names):
-            self._output.warn(deleted_volumes.warning_for(self.namespace, name))
+        deleted = deleted_volumes.find(real, self.namespace, new)
+        for text in deleted_volumes.warnings(deleted, self.namespace, new):
+            self._output.warn(text)
         used = {name for each in (*application.components, *application.inactive) for name in each.claims}
-        texts = deleted_volumes.objections(binned, self.namespace, new, used, has_namespace=differences.has_namespace)
-        texts |= docker_volumes.find(self._request.project, set(new) - binned.names, self._output.warn)
+        texts = deleted_volumes.objections(deleted, self.namespace, new, used, has_namespace=differences.has_namespace)
+        in_docker = docker_volumes.find(self._request.project, set(new) - deleted.in_bin)
+        texts |= in_docker.filled
+        hosts = checks.check_host_names(Stored(real, self.namespace, application.labels), application.objects())
+        self._project.unread = [*deleted.unread, *in_docker.unread, *hosts]
         emptied = [(each, texts[name_of(each)]) for each in application.claims if name_of(each) in texts]
         self._project.hidden_data = [*differences.hidden_data, *emptied]
 

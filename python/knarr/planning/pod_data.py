@@ -41,7 +41,7 @@ def judge_ended_pods(
     is_knarr: if False, the nodes are not queried, because only knarr's nodes can report a pod's files.
     kept: the (pod uid, path) pairs to skip, because the command saves the files at those paths.
     """
-    reports: dict[tuple[str, str], dict[str, Facts]] = {}
+    reports: dict[tuple[str, str], dict[str, Facts] | None] = {}  # None if the request has failed
     failures = 0
     harms: dict[tuple[str, ...], Harm] = {}
     unknowns: dict[tuple[str, ...], Unknown] = {}
@@ -51,10 +51,12 @@ def judge_ended_pods(
             try:
                 reports[place] = finish(fetch_facts(real, *place))
             except ApiError, ValueError, TypeError, KeyError, AttributeError:
-                reports[place] = {}
+                reports[place] = None
                 failures += 1
-        facts = reports.get(place, {}).get(pod.uid)
-        for path, found in judge_pod(pod, facts.troubles if facts else ()).items():
+        report = reports.get(place)
+        facts = report.get(pod.uid) if report else None
+        has_files = report != {}  # A hollow node reports on no pod.
+        for path, found in judge_pod(pod, facts.troubles if facts else (), has_files=has_files).items():
             if (pod.uid, path) in kept:
                 continue
             if isinstance(found, Harm):
@@ -64,8 +66,11 @@ def judge_ended_pods(
     return list(harms.values()), [each for key, each in unknowns.items() if key not in harms]
 
 
-def judge_pod(pod: EndedPod, troubles: Iterable[Trouble]) -> dict[str, Harm | Unknown]:
-    """The harm or unknown for each path of a pod. troubles: what the pod's node has found, if anything."""
+def judge_pod(pod: EndedPod, troubles: Iterable[Trouble], *, has_files: bool = True) -> dict[str, Harm | Unknown]:
+    """The harm or unknown for each path of a pod. troubles: what the pod's node has found, if anything.
+
+    has_files: False if the pod is known to have no real containers.
+    """
     subject: dict[str, Any] = {"kind": pod.kind, "namespace": pod.namespace, "name": pod.workload}
     found: dict[str, Harm | Unknown] = {}
     unseen = {path for path, may_hold_data in pod.paths.items() if may_hold_data and pod.is_replaced}
@@ -85,5 +90,5 @@ def judge_pod(pod: EndedPod, troubles: Iterable[Trouble]) -> dict[str, Harm | Un
             found.setdefault(path, Unknown(**subject, type="data-at-risk", message=message))
     for path in sorted(unseen):
         message = f"{path} is deleted with its pod, and its node does not tell whether there is data in it"
-        found[path] = Unknown(**subject, type="data-at-risk", message=message)
+        found[path] = Unknown(**subject, type="data-at-risk", message=message, stops_release=has_files)
     return found

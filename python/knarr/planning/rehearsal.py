@@ -100,9 +100,8 @@ class Rehearsal:
             harms.append(Harm(type="stuck", kind="", namespace="", name="", message=message))
         harms, budgets = split_budgets(self._census, harms)
         workloads = [WorkloadChange(**each | {"reasons": tuple(each["reasons"])}) for each in found["workloads"]]
-        unknowns = [*self.unknowns, *budgets, *(Unknown(**each) for each in found["unknowns"])]
-        named = {each.title for each in unknowns}
-        unknowns += [each for each in find_unknowns(self._change(workloads)) if each.title not in named]
+        known = [*self.unknowns, *budgets, *(Unknown(**each) for each in found["unknowns"])]
+        unknowns = find_unknowns(self._change(workloads), known)
         assumptions = [*self.assumptions, *found["assumptions"]]
         if unasked := self._dry_runs.unasked:
             assumptions.append(

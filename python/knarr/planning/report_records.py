@@ -60,10 +60,14 @@ class Harm(_Named):
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)
 class Unknown(_Named):
-    """A consequence for one object that a plan cannot foresee. `type` is a machine-readable code."""
+    """A consequence for one object that a plan cannot foresee. `type` is a machine-readable code.
+
+    `stops_release`: a check that protects data or uptime could not be made, so a release refuses to begin.
+    """
 
     type: str
     message: str
+    stops_release: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)

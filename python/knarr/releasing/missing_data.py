@@ -1,34 +1,31 @@
-"""Finds the workloads whose volume has lost its directory. conventions/volume_verdicts.py gives the verdict."""
+"""Finds the workloads whose volume has lost its directory. apiserver/routes/missing_volumes.py gives the verdict."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from knarr.client import resources
-from knarr.client.errors import Forbidden, NotFound
 from knarr.client.http import HttpClient
-from knarr.client.wire import finish
-from knarr.conventions import volume_tasks
-from knarr.conventions.faults import Finding, ObjectRef, is_lasting
-from knarr.conventions.volume_backups import host_of, is_local_path
-from knarr.conventions.volume_verdicts import MISSING, VolumeFacts, claim_ref, judge_claim
+from knarr.conventions.faults import ObjectRef
+from knarr.conventions.volume_checks import MISSING_PATH, MissingVolume
 from knarr.diagnosis.data_table import data_table
-from knarr.kits.objects import Object, at
-from knarr.releasing.survey import list_all
+from knarr.kits.objects import Object
+from knarr.planning.report import Unknown
+from knarr.planning.writes import Write
+from knarr.releasing.problems import not_read, unknown
+from knarr.releasing.server_checks import NotRead, ask_server
+from knarr.releasing.writes import runs_now, stops_pods
 
 
 class MissingData(NamedTuple):
     workload: ObjectRef
-    finding: Finding
+    volume: MissingVolume
 
     @property
     def last_copy(self) -> str:
         """Why the workload's pods must not stop; "" if no running pod still has the lost directory mounted."""
-        pod = self.finding.fields.get("pod")
-        return f"{self.finding.message}, and pod {pod} may hold the only copy of it" if pod else ""
+        pod = self.volume.pod
+        return f"{self.volume.message}, and pod {pod} may hold the only copy of it" if pod else ""
 
     @property
     def rescue_hint(self) -> str:
@@ -38,29 +35,29 @@ class MissingData(NamedTuple):
 def find_missing_data(http: HttpClient, workloads: Iterable[Object]) -> list[MissingData]:
     """The missing volume directories of these workloads. Only workloads that run pods are checked.
 
-    The result is empty if the user may not read volumes and nodes. The client must be a blocking one. Raises ApiError.
+    The client must be a blocking one. Raises NotRead, ApiError.
     """
-    rows = data_table(workloads).items()
-    uses = {(path.workload, claim_ref(f"{path.workload.namespace}/{row.claim}")) for path, row in rows if row.claim}
-    volumes = {claim: volume for claim in {claim for _, claim in uses} if (volume := _local_volume(http, claim))}
-    if not volumes:
-        return []
-    hosts = ",".join(sorted(set(map(host_of, volumes.values()))))
-    nodes = list_all(http, resources.NODES, label_selector=f"kubernetes.io/hostname in ({hosts})")
-    tasks = list_all(http, resources.CONFIG_MAPS, volume_tasks.NAMESPACE, label_selector=volume_tasks.LABEL)
-    facts = VolumeFacts(nodes, volume_tasks.summarize(tasks or ()))
+    uses = {(path.workload, row.claim) for path, row in data_table(workloads).items() if row.claim}
+    namespaces = {workload.namespace for workload, _ in uses}
+    missing = {each: ask_server(http, MISSING_PATH, {"namespace": each}) or {} for each in namespaces}
     return [
-        MissingData(workload, finding)
+        MissingData(workload, MissingVolume(**fields))
         for workload, claim in sorted(uses)
-        for finding in judge_claim(claim, volumes.get(claim), facts, time.time()).findings
-        if finding.reason == MISSING.code and is_lasting(finding)
+        if (fields := missing[workload.namespace].get(claim))
     ]
 
 
-def _local_volume(http: HttpClient, claim: ObjectRef) -> Object | None:
-    with suppress(Forbidden, NotFound):
-        found = finish(http.get(resources.PERSISTENT_VOLUME_CLAIMS, claim.name, claim.namespace))
-        if name := at(found, "spec", "volumeName"):
-            volume = finish(http.get(resources.PERSISTENT_VOLUMES, name))
-            return volume if is_local_path(volume) and host_of(volume) else None
-    return None
+def unknowns_of_data(http: HttpClient, writes: Sequence[Write], title: Callable[[ObjectRef], str]) -> list[Unknown]:
+    """An `Unknown` for each workload whose data is missing and whose pods the release does not replace.
+
+    These pods may still answer without their data. Raises ApiError.
+    """
+    staying = [each.before for each in writes if each.before and not stops_pods(each)]
+    try:
+        missing = find_missing_data(http, filter(runs_now, staying))
+    except NotRead as error:
+        return [not_read(f"whether the volumes still have their directories: {error}")]
+    return [
+        unknown("data-at-risk", ref, f"whether {title(ref)} keeps its data: {volume.message}\n  {volume.hint}")
+        for ref, volume in missing
+    ]

@@ -15,7 +15,7 @@ from knarr.kits.objects import Object, name_of
 from knarr.planning.writes import Write
 from knarr.releasing.images import ImageFinder
 from knarr.releasing.problems import Problem
-from knarr.releasing.writes import has_new_template
+from knarr.releasing.writes import has_new_template, pod_spec_of
 
 Declared = Mapping[str, Sequence[str]]
 """The paths of each container's VOLUME instructions. A container whose image cannot be read is missing."""
@@ -37,13 +37,19 @@ class MovedData:
             if each.before and each.after and has_new_template(each) and _lasting_paths(each.before)
         ]
 
-    def problems(self) -> list[Problem]:
-        """The problems that were found. Call this after the pull."""
-        return [
-            Problem(after, text, _HINT)
-            for before, after, earlier in self._updates
-            for text in hidden_paths(before, after, earlier, self._declared_volumes(after))
-        ]
+    def check(self) -> tuple[list[Problem], list[str]]:
+        """The problems that were found, and a clause about each check that could not be made.
+
+        Call this after the pull.
+        """
+        problems: list[Problem] = []
+        unread: list[str] = []
+        for before, after, earlier in self._updates:
+            later = self._declared_volumes(after)
+            problems += (Problem(after, text, _HINT) for text in hidden_paths(before, after, earlier, later))
+            question = f"whether the new image of {name_of(after)} finds its data"
+            unread += (f"{question}: no node describes {each}" for each in unread_images(before, after, earlier, later))
+        return problems, unread
 
     def _declared_volumes(self, workload: Object) -> Declared:
         images = ImageFinder(self._http, workload).find(looks_only=True)
@@ -71,6 +77,33 @@ def hidden_paths(before: Object, after: Object, earlier: Declared, later: Declar
                     f" The earlier data is in {place} at {path}"
                 )
                 break
+
+
+def unread_images(before: Object, after: Object, earlier: Declared, later: Declared) -> Iterator[str]:
+    """The images that `hidden_paths` would need, but that could not be read. Pure.
+
+    The earlier image is not needed if the container already has data at each VOLUME of the new image. So a release can
+    replace an image that no node could pull.
+    """
+    former = _lasting_paths(before)
+    old, new = images_of(before), images_of(after)
+    for container in sorted(
+        {container for container, _ in former} & {container for container, _ in _lasting_paths(after)}
+    ):
+        if old[container] == new[container]:
+            continue
+        if container not in later:
+            yield new[container]
+        elif container not in earlier and any(
+            (container, path) not in former and not is_scratch_path(path) for path in later[container]
+        ):
+            yield old[container]
+
+
+def images_of(workload: Object) -> dict[str, str]:
+    """The image of each container, by the container's name."""
+    spec = pod_spec_of(workload)
+    return {each["name"]: each.get("image", "") for each in (*(spec.get("initContainers") or ()), *spec["containers"])}
 
 
 def _lasting_paths(workload: Object) -> dict[tuple[str, str], DataRow]:

@@ -27,7 +27,7 @@ _DEAD_ENTRANCES: Final = ("address-lost", "entrance-closed", "no-endpoints")
 #: These harms get no warning, because the user has asked for them explicitly.
 _INTENDED: Final = ("pod-lost", "stopped", *_DEAD_ENTRANCES)
 #: The types of `Unknown` that get a warning. The other types need none, because the release's own checks cover them.
-_LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "not-read", "operator")
+_LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "operator")
 
 
 def obstacles(report: PlanReport, writes: Sequence[Write]) -> list[Harm]:
@@ -47,11 +47,18 @@ def obstacles(report: PlanReport, writes: Sequence[Write]) -> list[Harm]:
     return [each for each in report.harms if is_obstacle(each) and not report.accepts(each)]
 
 
+def failed_checks(report: PlanReport) -> list[Unknown]:
+    """The checks that the plan could not make, and that stop a release unless `not-read` is accepted."""
+    return [
+        each for each in report.unknowns if each.stops_release and (each.type == "not-read" or not report.accepts(each))
+    ]
+
+
 def cautions(report: PlanReport) -> list[Harm | Unknown]:
     """The harms and unknowns to warn about when a release goes ahead."""
     harms = [each for each in report.harms if each.impact != "brief" and each.type not in _INTENDED]
     doubts = [each for each in report.unknowns if each.type in _LASTING_DOUBTS and not report.accepts(each)]
-    return [*harms, *doubts]
+    return [*harms, *(each for each in doubts if not each.stops_release)]
 
 
 def unpublished_services(writes: Sequence[Write]) -> set[ObjectRef]:

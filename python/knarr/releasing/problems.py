@@ -28,6 +28,11 @@ def unknown(kind: str, ref: ObjectRef, question: str) -> Unknown:
     return Unknown(type=kind, kind=ref.kind, namespace=ref.namespace, name=ref.name, message=question)
 
 
+def not_read(question: str) -> Unknown:
+    """Build the `Unknown` of a check that could not be made. question: a clause that says what is open, and why."""
+    return Unknown(type="not-read", kind="", namespace="", name="", message=question, stops_release=True)
+
+
 @dataclass(frozen=True, slots=True)
 class Clock:
     now: Callable[[], float] = time.monotonic

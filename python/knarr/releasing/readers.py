@@ -34,6 +34,16 @@ def with_other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]
     return [*writes, *(each for each in others if ref_of_write(each) not in own and _reads(each, changed))]
 
 
+def unlisted_readers(http: HttpClient, writes: Sequence[Write]) -> list[str]:
+    """A clause about each kind of workload that may have readers, but that the user may not list. Raises ApiError."""
+    return [
+        f"which workloads read the changed configuration: you may not list {resource.plural} in {namespace}"
+        for namespace in sorted({namespace for _, namespace, _ in _changed_configuration(writes)})
+        for resource in workload_resources(ROLLOUT_KINDS)
+        if list_all(http, resource, namespace) is None
+    ]
+
+
 def readers(writes: Sequence[Write], *, are_restarted: bool) -> list[Write]:
     """The workloads that read a changed ConfigMap or Secret, but get no new pods from the release itself.
 

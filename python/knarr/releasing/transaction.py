@@ -27,11 +27,11 @@ from knarr.releasing import going_back
 from knarr.releasing.change import Change, Options
 from knarr.releasing.errors import ReleaseFailed, ReleaseUnverified, Superseded
 from knarr.releasing.failure import Failure, retry_hint
-from knarr.releasing.missing_data import find_missing_data
+from knarr.releasing.missing_data import unknowns_of_data
 from knarr.releasing.obstacles import unpublished_services
 from knarr.releasing.preparing import Preparation
 from knarr.releasing.probes import Probes
-from knarr.releasing.problems import unknown
+from knarr.releasing.problems import not_read, unknown
 from knarr.releasing.readers import readers, with_other_readers
 from knarr.releasing.records import Record, Turn
 from knarr.releasing.rollouts import Rollout, read_rollout
@@ -48,7 +48,6 @@ from knarr.releasing.writes import (
     is_routing,
     ref_of_write,
     runs_now,
-    stops_pods,
 )
 
 #: A release that was interrupted in its final watch counts as successful after this time.
@@ -60,7 +59,7 @@ class Outcome:
     """The result of a release.
 
     entry: its id in the history.
-    unchecked: sentences about what was not checked. They have also been passed to `Options.warn`.
+    unchecked: what was not checked, with the user's consent. This was also passed to `Options.warn`.
     unknowns: the changes whose outcome was not seen, unless they are accepted. The caller must tell its user.
     """
 
@@ -135,9 +134,6 @@ class _Transaction:
         turn = self._turn
         fresh = turn.record
         left = turn.take(self._wait_for_turn)
-        if turn.forbidden:
-            where = format_names(sorted(turn.forbidden))
-            self._unchecked.append(f"whether another release is running: you may not write Leases in {where}")
         if left is None:
             return
         entry = entry_of(left.user, left.session)
@@ -184,7 +180,7 @@ class _Transaction:
         failure = Failure(self._http, self._change, self._options, self._turn, self._writes, self._raise_if_superseded)
         verifier = Verifier(self._http, self._change, self._options, switching, probes)
         starting = self._starting_workloads(present)
-        data_unknowns = list(self._unknowns_of_data())
+        data_unknowns = unknowns_of_data(self._http, self._writes, self._change.title)
         is_needed = record.stage != "preparing" or bool(starting) or any(map(is_changed, self._writes))
         if is_needed:
             if record.started and not record.hold:
@@ -208,8 +204,8 @@ class _Transaction:
         except Exception as error:
             raise failure.handle(error, self._entry, switching.rollouts) from error
         record.stage = "preparing"
-        self._unchecked += verifier.conclude()
-        unknowns = [*verifier.unknowns(), *self._unknowns(), *data_unknowns]
+        untried = map(not_read, verifier.conclude())
+        unknowns = [*untried, *verifier.unknowns(), *self._unknowns(), *data_unknowns]
         self._unchecked += [each.message for each in unknowns if each.type in self._options.accept]
         self._report(present)
         unaccepted = tuple(each for each in unknowns if each.type not in self._options.accept)
@@ -244,7 +240,9 @@ class _Transaction:
                 switching.note_old_ports(rollout)
 
         preparation = Preparation(self._http, self._change, self._writes, self._options, switching)
-        self._unchecked += preparation.run(try_entrances, note_old_ports)
+        question = "whether another release is running"
+        unread = [f"{question}: you may not write Leases in {each}" for each in sorted(self._turn.forbidden)]
+        self._unchecked += preparation.run(try_entrances, note_old_ports, unread=unread)
         if is_first_run:
             preparation.check_moved_ports(probes)
             record.answers = probes.save()
@@ -329,16 +327,8 @@ class _Transaction:
             yield unknown("ungated", ref, f"whether {title(ref)} can start with the new configuration")
         for ref in (ref_of_write(x) for x in self._writes if x.after and is_changed(x) and is_for_operator(x)):
             yield unknown("operator", ref, f"what an operator does with {title(ref)}")
-
-    def _unknowns_of_data(self) -> Iterator[Unknown]:
-        """An `Unknown` for each workload whose data is missing and whose pods the release does not replace.
-
-        These pods may still answer without their data.
-        """
-        staying = [each.before for each in self._writes if each.before and not stops_pods(each)]
-        for ref, finding in find_missing_data(self._http, filter(runs_now, staying)):
-            question = f"whether {self._change.title(ref)} keeps its data: {finding.message}\n  {finding.hint}"
-            yield unknown("data-at-risk", ref, question)
+        for ref in (ref_of_write(x) for x in self._writes if x.resource == resources.CRON_JOBS and _will_run(x)):
+            yield unknown("not-judged", ref, f"whether the next run of {title(ref)} works")
 
     def _report(self, present: dict[ObjectRef, Rollout]) -> None:
         switching, title = self._switching, self._change.title
@@ -347,12 +337,15 @@ class _Transaction:
             if ref in kept - switching.followed and not rollout.is_done and ref.kind != "Job":
                 self._options.warn(f"{title(ref)} was not ready before this release, which gives it no new pods")
         if names := list(map(title, switching.ungated())):
-            self._unchecked.append(f"the new pods of {format_names(names)} got requests before they were tried")
-        changed = [each for each in self._writes if each.after and is_changed(each)]
-        if names := [title(ref_of_write(each)) for each in changed if each.resource == resources.CRON_JOBS]:
-            self._unchecked.append(f"the next run of {format_names(names)}")
+            self._options.warn(f"the new pods of {format_names(names)} got requests before they were tried")
         for text in self._unchecked:
             self._options.warn(f"not checked: {text}")
+
+
+def _will_run(cron_job: Write) -> bool:
+    """Whether a write gives a CronJob new runs: it creates the CronJob, or changes what the runs do."""
+    old, new = (at(each, "spec", "jobTemplate") for each in (cron_job.before, cron_job.after))
+    return new is not None and new != old
 
 
 def _has_other_replicas(write: Write) -> bool:

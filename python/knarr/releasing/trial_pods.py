@@ -24,54 +24,58 @@ from knarr.planning.writes import Write
 from knarr.releasing.images import AT_ONCE, ImageFinder
 from knarr.releasing.problems import Problem
 from knarr.releasing.rollouts import container_statuses, read_rollout
-from knarr.releasing.writes import pod_spec_of
+from knarr.releasing.server_checks import NotRead
+from knarr.releasing.writes import pod_spec_of, ref_of_write
 
 _NOT_FOUND: Final = 42
 _SCRIPT: Final = f'command -v "$0" >/dev/null || {{ echo "$PWD:$PATH" >/dev/termination-log; exit {_NOT_FOUND}; }}'
-_TRIAL_SECONDS: Final = 30
+_LIFETIME_SECONDS: Final = 3600  # This ends a trial pod that a killed command has left behind.
 _POLL_SECONDS: Final = 0.1
 _POD_FIELDS: Final = ("imagePullSecrets", "runtimeClassName", "securityContext", "serviceAccountName", "tolerations")
 _CONTAINER_FIELDS: Final = ("name", "image", "imagePullPolicy", "securityContext", "workingDir")
 
 
-def try_commands(http: HttpClient, writes: Sequence[Write], stop: Event) -> tuple[list[Problem], list[ObjectRef]]:
-    """The workloads whose image lacks their command, and the workloads that could not be checked.
+def try_commands(
+    http: HttpClient, writes: Sequence[Write], deadline: float, stop: Event
+) -> tuple[list[Problem], list[tuple[ObjectRef, str]]]:
+    """The workloads whose image lacks their command, and those whose trial could not run, with the reason.
 
-    Raises ConnectionFailed.
+    An image without a shell is in neither list, because no user could try it.
+    deadline: a value of time.monotonic(). Raises ConnectionFailed.
     """
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        results = list(pool.map(lambda each: _try_workload(http, each, stop), writes))
-    untried = [
-        ref_of(write.after) for write, found in zip(writes, results, strict=True) if write.after and found is None
-    ]
-    return [problem for found in results for problem in found or ()], untried
+        trials = [pool.submit(_try_workload, http, each, deadline, stop) for each in writes]
+    problems: list[Problem] = []
+    refusals = []
+    for write, trial in zip(writes, trials, strict=True):
+        try:
+            problems += trial.result()
+        except ConnectionFailed:
+            raise
+        except ApiError as error:
+            refusals.append((ref_of_write(write), error.message))
+        except NotRead as error:
+            refusals.append((ref_of_write(write), str(error)))
+    return problems, refusals
 
 
-def _try_workload(http: HttpClient, write: Write, stop: Event) -> list[Problem] | None:
+def _try_workload(http: HttpClient, write: Write, deadline: float, stop: Event) -> list[Problem]:
     assert write.before is not None
     assert write.after is not None
     workload = write.after
-    try:
-        programs = _new_programs(http, write.before, workload)
-        rollout = read_rollout(http, ref_of(workload)) if programs else None
-        running = next(filter(is_ready, (*rollout.new_pods, *rollout.old_pods)), None) if rollout else None
-        if running is None or any(
-            each.get("containerID", "").startswith("hollow") for each in container_statuses(running)
-        ):
-            return []  # No check is needed, because the release would stop no working pod.
-        ends = _run(http, _trial_pod(workload, programs, running["spec"]["nodeName"]), stop)
-    except ConnectionFailed:
-        raise
-    except ApiError:
-        return None
+    programs = _new_programs(http, write.before, workload)
+    rollout = read_rollout(http, ref_of(workload)) if programs else None
+    running = next(filter(is_ready, (*rollout.new_pods, *rollout.old_pods)), None) if rollout else None
+    if running is None or any(each.get("containerID", "").startswith("hollow") for each in container_statuses(running)):
+        return []  # No check is needed, because the release would stop no working pod.
+    ends = _run(http, _trial_pod(workload, programs, running["spec"]["nodeName"]), deadline, stop)
     problems = []
     for container in _containers(workload):
         program, ended = programs.get(container["name"], ""), ends.get(container["name"], {})
         if ended.get("exitCode") == _NOT_FOUND and not _may_be_mounted(container, program, ended.get("message", "")):
             text = f"the image {container['image']} of {name_of(workload)} has no command {program}"
             problems.append(Problem(workload, text, "correct the command"))
-    is_answered = all(ends.get(name, {}).get("exitCode") in (0, _NOT_FOUND) for name in programs)
-    return problems if problems or is_answered else None
+    return problems
 
 
 def _containers(workload: Object) -> list[Object]:
@@ -121,7 +125,7 @@ def _trial_pod(workload: Object, programs: dict[str, str], node: str) -> Object:
             "containers": containers,
             "nodeName": node,
             "restartPolicy": "Never",
-            "activeDeadlineSeconds": _TRIAL_SECONDS,
+            "activeDeadlineSeconds": _LIFETIME_SECONDS,
             "terminationGracePeriodSeconds": 1,
             "automountServiceAccountToken": False,
             "enableServiceLinks": False,
@@ -129,20 +133,22 @@ def _trial_pod(workload: Object, programs: dict[str, str], node: str) -> Object:
     }
 
 
-def _run(http: HttpClient, wanted: Object, stop: Event) -> dict[str, Object]:
-    """Run the trial pod. Returns the `terminated` state of each container that has ended."""
+def _run(http: HttpClient, wanted: Object, deadline: float, stop: Event) -> dict[str, Object]:
+    """Run the trial pod. Returns the `terminated` state of each container that has ended. Raises NotRead."""
     namespace = namespace_of(wanted)
     name = name_of(finish(http.create(PODS, wanted, namespace)))
-    end = time.monotonic() + _TRIAL_SECONDS
     try:
         while True:
             pod = finish(http._patient().get(PODS, name, namespace))
             statuses = container_statuses(pod)
             ends = {each["name"]: ended for each in statuses if (ended := at(each, "state", "terminated"))}
             is_stuck = any(at(each, "state", "waiting", "message") for each in statuses)
-            is_over = len(ends) == len(wanted["spec"]["containers"]) or at(pod, "status", "phase") == "Failed"
-            if is_over or is_stuck or time.monotonic() > end or stop.wait(_POLL_SECONDS):
+            if len(ends) == len(wanted["spec"]["containers"]) or is_stuck or stop.wait(_POLL_SECONDS):
                 return ends
+            if at(pod, "status", "phase") == "Failed":
+                raise NotRead(at(pod, "status", "message") or "the trial pod has failed")
+            if time.monotonic() > deadline:
+                raise NotRead("the trial pod did not end in time")
     finally:
         with suppress(ApiError):
             finish(http.delete(PODS, name, namespace))

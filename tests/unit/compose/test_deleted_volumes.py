@@ -1,39 +1,50 @@
-"""Goal: `up` starts no volume empty while a bin has its data, unless the user has removed that volume on purpose.
+"""Goal: `up` starts no volume empty that had data, unless the user has removed that volume on purpose.
 Method: hollow nodes, and made-up entries of their bins."""
 
-import itertools
+import json
 import time
-from unittest.mock import AsyncMock
 
 import pytest
-from knarr.client.errors import Forbidden
-from knarr.compose import checks
+from knarr.apiserver.routes import deleted_volumes as route
+from knarr.client import resources
+from knarr.client.wire import finish
+from knarr.compose import checks, removal
 from knarr.compose.preparation import Prepared
 from knarr.compose.request import Output, Request
 from knarr.compose.up import Up
+from knarr.conventions.volume_checks import DELETED_PATH
 from knarr.planning.report import PlanReport
 from knarr.releasing.errors import ReleaseFailed
-from knarr.undo.bin import Bins, DeletedClaims
 
+from tests.support.polling import eventually
+from tests.unit.compose.editors import become_editor
 from tests.unit.compose.projects import application, project, volume
 from tests.unit.compose.sessions import cluster as cluster
 from tests.unit.compose.sessions import planning_session as planning_session
+from tests.unit.compose.test_up import SERVER
 from tests.unit.compose.test_up import session as session
+
+STOPPED = {"db": {"scale": 0, "volumes": [volume("data")]}}
+RUNNING = {"db": SERVER | {"volumes": [volume("data")]}}
+
+
+def fill_bin(monkeypatch, session, reason, ages_seconds=(0,)):
+    """Gives the bin entries of the volume `data`, and one of another namespace."""
+    claim = f"{session.stored.namespace}/data"
+    entries = [{"claim": claim, "reason": reason, "time": time.time() - age} for age in ages_seconds]
+    entries.append({"claim": "other/logs", "reason": reason, "time": 0})
+    monkeypatch.setattr(route, "_read_bins", lambda _: (entries, []))
 
 
 @pytest.mark.parametrize("has_namespace", [False, True])
 def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namespace(
-    planning_session, monkeypatch, has_namespace
+    session, monkeypatch, has_namespace
 ):
-    async def deleted_claims(_bins, _seconds):
-        return DeletedClaims(dict.fromkeys((f"{session.stored.namespace}/data", "other/logs"), time.time()), set(), [])
-
-    session = planning_session
-    monkeypatch.setattr(Bins, "deleted_claims", deleted_claims)
     services = {"db": {"scale": 0, "volumes": [volume("data", "/data"), volume("logs", "/logs")]}}
     if has_namespace:  # as after `down --volumes`
         checks.create_namespace(session.stored)
-    else:
+    fill_bin(monkeypatch, session, "deleted")
+    if not has_namespace:
         with pytest.raises(ReleaseFailed, match=r"^the volume data: it would start empty.*`knarr undo`") as refusal:
             session.up(services)
         assert refusal.value.hint == "nothing was changed; if you mean this, accept it with --accept data-hidden"
@@ -42,29 +53,56 @@ def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namesp
     assert "the volume data starts empty, but its earlier data is in the bin" in session.warnings[-1]
 
 
-@pytest.mark.parametrize(
-    ("answer", "reason"),
-    [
-        (Forbidden(403, "Forbidden", "nodes is forbidden"), "you may not ask the nodes"),
-        (DeletedClaims({}, set(), ["n2"]), "the bin of n2 cannot be read"),
-    ],
-)
-def test_a_bin_that_cannot_be_read_is_named_when_a_volume_is_created(planning_session, monkeypatch, answer, reason):
+def test_a_bin_that_cannot_be_read_stops_only_a_release_that_creates_a_volume(session, cluster, monkeypatch):
+    def fetch(*_, **__):
+        if not answers:
+            raise ConnectionRefusedError
+        return json.dumps({"bin": answers})
+
+    answers = []
+    monkeypatch.setattr(route, "is_hollow", lambda _: False)
+    monkeypatch.setattr(route, "annotations_of", lambda _: {"knarr.dev/bin-entries": "1"})
+    monkeypatch.setattr(route, "fetch_from_agent", fetch)
+    with pytest.raises(ReleaseFailed, match=r"^not checked: whether the bin has .* does not list its bin"):
+        session.up(STOPPED)
+    answers.append({"claim": f"{session.stored.namespace}/data", "reason": "deleted", "time": 0})
+    with pytest.raises(ReleaseFailed, match="it would start empty"):
+        session.up(STOPPED, accept=["not-read"])
+    answers.clear()
+    assert session.up(STOPPED, accept=["not-read"]) == ["db creating"]
+    assert session.up(STOPPED) == ["db unchanged"]
+
+
+def test_the_server_checks_the_bin_for_a_user_of_one_namespace_and_names_no_other_claim(session, monkeypatch):
+    become_editor(session)
+    fill_bin(monkeypatch, session, "deleted", [60])
+    with pytest.raises(ReleaseFailed, match="it would start empty, although the bin has its data"):
+        session.up(STOPPED)
+    query = {"namespace": session.stored.namespace, "claims": "logs"}
+    assert finish(session.stored.client.call("GET", DELETED_PATH, query))["claims"] == {}
+
+
+def test_a_user_of_one_namespace_needs_no_flag_for_a_first_release_or_a_new_database(planning_session):
     session = planning_session
-    monkeypatch.setattr(Bins, "deleted_claims", AsyncMock(side_effect=itertools.repeat(answer)))
-    services = {"db": {"scale": 0, "volumes": [volume("data", "/data")]}}
-    assert session.up(services) == ["db creating"]
-    [warning] = session.warnings
-    assert warning.startswith(f"cannot check whether the bin has earlier data of the volume data, because {reason}.")
-    assert session.up(services) == ["db unchanged"] and session.warnings == [warning]
+    become_editor(session)
+    for image in ("db:1", "db:2"):
+        session.up({"db": RUNNING["db"] | {"image": image}})
+        assert (session.images(), session.change.doubt, session.warnings) == ({"db": image}, None, [])
 
 
-def fill_bin(monkeypatch, session, reason, ages_seconds=(0,)):
-    """Gives the bin entries of the volume `data`."""
-    claim = f"{session.stored.namespace}/data"
-    entries = [{"claim": claim, "reason": reason, "time": time.time() - age} for age in ages_seconds]
-    monkeypatch.setattr("knarr.undo.bin._may_hold_data", lambda *_: True)
-    monkeypatch.setattr(Bins, "_read", AsyncMock(return_value=entries))
+def test_a_volume_that_was_lost_with_its_namespace_stops_the_release_until_it_is_given_up(session):
+    stored = session.stored
+    session.up(RUNNING)
+    finish(stored.client.delete(resources.NAMESPACES, stored.namespace))
+    eventually(lambda: stored.namespace not in str(finish(stored.client.list(resources.NAMESPACES))), 60)
+    become_editor(session)
+    with pytest.raises(ReleaseFailed, match="its namespace was deleted, and the bin does not have its data"):
+        session.up(RUNNING)
+    session.up(RUNNING, accept=["data-hidden"])
+    removal.down(session.stored, lambda _: None, session.show, 120)
+    session.warnings.clear()
+    assert session.up(RUNNING) == ["db creating"]
+    assert session.warnings == ["the volume data starts empty. Its earlier data was deleted, and is not in the bin"]
 
 
 @pytest.mark.parametrize("has_namespace", [False, True])

@@ -9,6 +9,7 @@ import pytest
 from knarr.compose import checks, docker_volumes
 from knarr.releasing.errors import ReleaseFailed
 
+from tests.support.plans import skip_plans
 from tests.unit.compose.projects import bind, project, volume
 from tests.unit.compose.sessions import cluster as cluster
 from tests.unit.compose.sessions import planning_session as planning_session
@@ -36,12 +37,14 @@ def test_data_in_a_volume_of_docker_stops_the_first_release(planning_session, do
 
 def test_a_project_that_copies_a_volume_of_docker_is_not_stopped(docker_data):
     copying = project({"db": {"volumes": [bind(docker_data, "/old"), volume("data", "/new")]}})
-    assert docker_volumes.find(copying, ["data"], pytest.fail) == {}
-    assert found_in_docker(pytest.fail) == ["data"]
+    assert docker_volumes.find(copying, ["data"]) == ({}, [])
+    assert found_in_docker() == ["data"]
 
 
-def found_in_docker(warn):
-    return list(docker_volumes.find(project({"db": {"volumes": [volume("data")]}}), ["data"], warn))
+def found_in_docker():
+    filled, unread = docker_volumes.find(project({"db": {"volumes": [volume("data")]}}), ["data"])
+    assert unread == []
+    return list(filled)
 
 
 @pytest.mark.parametrize("how", ["default", "sudo", "XDG_DATA_HOME", "daemon.json"])
@@ -58,17 +61,29 @@ def test_the_volumes_of_rootless_docker_are_found(tmp_path, monkeypatch, how):
     if how == "daemon.json":
         (home / ".config/docker").mkdir(parents=True)
         (home / ".config/docker/daemon.json").write_text(json.dumps({"data-root": str(root)}))
-    assert found_in_docker(Mock()) == []
+    assert found_in_docker() == []
     (root / "volumes/shop_data/_data/rows").mkdir(parents=True)
-    assert found_in_docker(Mock()) == ["data"]
+    assert found_in_docker() == ["data"]
 
 
-def test_a_user_who_may_not_read_the_volumes_of_docker_is_told_so(docker_data, monkeypatch):
-    def iterdir(path):
+@pytest.mark.parametrize(
+    ("daemon", "is_stopped"), [("echo shop_data", True), ("exit 1", True), ("echo shop_database", False)]
+)
+def test_an_unreadable_volume_stops_the_release_unless_docker_says_that_it_has_none(
+    planning_session, docker_data, tmp_path, monkeypatch, daemon, is_stopped
+):
+    def iterdir(path, real=Path.iterdir):
         if path == docker_data:
-            raise PermissionError
-        return iter(())
+            raise PermissionError(13, "Permission denied")
+        return real(path)
 
+    (tmp_path / "docker").write_text(f"#!/bin/sh\n{daemon}\n")
+    (tmp_path / "docker").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(Path, "iterdir", iterdir)
-    assert found_in_docker(warn := Mock()) == []
-    assert "cannot check whether Docker's volume shop_data has data" in warn.call_args.args[0]
+    skip_plans(monkeypatch)
+    services = {"db": {"scale": 0, "volumes": [volume("data")]}}
+    if is_stopped:
+        with pytest.raises(ReleaseFailed, match="not checked: whether Docker's volume shop_data has data"):
+            planning_session.up(services)
+    assert planning_session.up(services, accept=["not-read"] * is_stopped) == ["db creating"]

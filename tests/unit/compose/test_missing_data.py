@@ -12,6 +12,7 @@ from knarr.conventions.volume_directories import DIRECTORIES_ANNOTATION, Directo
 from knarr.kits.objects import name_of, uid_of
 from knarr.releasing.errors import ReleaseFailed
 
+from tests.unit.compose.editors import become_editor
 from tests.unit.compose.projects import volume
 from tests.unit.compose.sessions import cluster as cluster
 from tests.unit.compose.sessions import planning_session as planning_session
@@ -56,6 +57,26 @@ def test_a_release_that_stops_the_pod_must_be_accepted(session, pod, keys):
     assert uid_of(database_pod(session)) == uid_of(pod)
     session.up(services, accept=["data-lost"])
     assert session.change.doubt is None
+
+
+def test_a_user_of_one_namespace_cannot_stop_the_pod_either(session, pod):
+    become_editor(session)
+    with pytest.raises(ReleaseFailed, match=ONLY_COPY):
+        session.up({"web": SERVER})
+    with pytest.raises(Refusal, match=ONLY_COPY):
+        removal.down(session.stored, None, session.show, 120)
+
+
+def test_a_master_that_cannot_check_the_volumes_stops_both_up_and_down(session, monkeypatch):
+    session.up(SERVICES)
+    monkeypatch.setattr("knarr.releasing.missing_data.MISSING_PATH", "/knarr/v1/absent")
+    session.up(SERVICES | {"web": SERVER | {"image": "web:2"}})
+    assert [each.type for each in session.change.doubt.unknowns] == ["not-read"]
+    with pytest.raises(ReleaseFailed, match=r"not checked: whether a pod that stops .* an earlier release"):
+        session.up({"web": SERVER})
+    with pytest.raises(Refusal, match="cannot check whether a pod holds the only copy"):
+        removal.down(session.stored, None, session.show, 120)
+    assert removal.down(session.stored, None, session.show, 120, is_confirmed=True) == ["data"]
 
 
 @pytest.mark.parametrize("command", ["stop", "restart", "down"])

@@ -19,13 +19,12 @@ from knarr.compose.up import Up
 from knarr.conventions.faults import ObjectRef
 from knarr.diagnosis.pod_facts import Listener
 from knarr.kits.objects import annotations_of, name_of
-from knarr.planning.errors import PlanError
 from knarr.planning.rehearsal import rehearse
-from knarr.releasing import preparing
 from knarr.releasing.errors import ReleaseFailed
 from knarr.releasing.survey import Survey
 from knarr.releasing.trials import Trials
 
+from tests.support.plans import skip_plans
 from tests.support.polling import eventually
 from tests.unit.compose.projects import after, application, port, project, volume
 from tests.unit.compose.sessions import Session
@@ -42,12 +41,7 @@ def task(code=0):
 
 @pytest.fixture
 def session(planning_session, monkeypatch):
-    """Its releases make no plan, which would start a process each time."""
-
-    def refuse(*_, **__):
-        raise PlanError("this test makes none")
-
-    monkeypatch.setattr(preparing, "rehearse", refuse)
+    skip_plans(monkeypatch)
     return planning_session
 
 
@@ -124,7 +118,7 @@ NOT_KEPT = ". What it writes to /var/db is not kept"
 )
 def test_up_notices_if_a_service_no_longer_mounts_its_data(session, volumes, warnings):
     session.up({"db": {"scale": 0, "volumes": [volume("data", "/var/db")]}})
-    session.up({"db": {"scale": 0, "volumes": volumes}})
+    session.up({"db": {"scale": 0, "volumes": volumes}}, accept=["data-hidden"])
     assert session.hidden_data() == warnings
 
 
@@ -156,7 +150,7 @@ def test_an_inactive_profile_hides_no_renamed_volume_and_its_own_volume_is_left_
     kept = {"kept": {"scale": 0}}
     tool = {"scale": 0, "volumes": [volume("data"), volume("tools", "/tools")]}
     session.up(kept | {"db": {"scale": 0, "volumes": [volume("data")]}, "tool": tool})
-    session.up(kept | {"store": {"scale": 0, "volumes": [volume("renamed")]}}, inactive=["tool"])
+    session.up(kept | {"store": {"scale": 0, "volumes": [volume("renamed")]}}, inactive=["tool"], accept=["data"])
     assert session.hidden_data() == [UNUSED]
 
 

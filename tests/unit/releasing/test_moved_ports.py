@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 from knarr.diagnosis.pod_facts import Listener
-from knarr.planning.errors import PlanError
-from knarr.releasing import ReleaseFailed, preparing
+from knarr.releasing import ReleaseFailed
 from knarr.releasing.survey import Survey
 
 from tests.support import plans
@@ -28,16 +27,13 @@ def listening(port: int, **container: Any) -> plans.Object:
 
 @pytest.fixture
 def release(client, monkeypatch):  # noqa: F811
-    def refuse(*_, **__):
-        raise PlanError("this test makes none")
-
     def listeners(_survey, pod):
         return [Listener("TCP", "0.0.0.0", number, False) for _, number, _ in pod.ports]
 
     def apply(*objects, **options):
         client.apply([service, *objects], atomic=True, watch=0, timeout=120, **options)
 
-    monkeypatch.setattr(preparing, "rehearse", refuse)
+    plans.skip_plans(monkeypatch)
     monkeypatch.setattr(Survey, "is_reachable", lambda *_: True)
     monkeypatch.setattr(Survey, "listeners", listeners)
     service = plans.service("db", ports=[{"port": 5432, "targetPort": "main"}])

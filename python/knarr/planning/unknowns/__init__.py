@@ -10,15 +10,24 @@ These modules get their data from change.py, which reads from the real cluster o
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from knarr.planning.report import Unknown
 from knarr.planning.unknowns import operators, releases, unjudged, unread
 from knarr.planning.unknowns.change import Change
 
 
-def find_unknowns(change: Change) -> list[Unknown]:
-    """The unknowns of a change. For each object only the first is kept, because the first is the most specific."""
-    found: dict[str, Unknown] = {}
+def find_unknowns(change: Change, known: Sequence[Unknown]) -> list[Unknown]:
+    """The `known` unknowns of a change, and the others.
+
+    For each object only the first is kept, because the first is the most specific. But an unknown that stops a release
+    is always kept, so that accepting another one does not hide it.
+    """
+    found = list(known)
+    named = {each.title for each in known}
     for module in (operators, releases, unjudged, unread):
         for each in module.find(change):
-            found.setdefault(each.title, each)
-    return list(found.values())
+            if each.stops_release or each.title not in named:
+                found.append(each)
+                named.add(each.title)
+    return found
