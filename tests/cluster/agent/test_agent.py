@@ -195,6 +195,38 @@ async def test_what_is_missing_is_said_and_waited_for(node: TestNode) -> None:
     await node.until_ready("vol")
 
 
+async def test_no_value_of_a_secret_is_reported_or_logged(node: TestNode, caplog: pytest.LogCaptureFixture) -> None:
+    def put_secret(**values: str) -> None:
+        data = {key: base64.b64encode(value.encode()).decode() for key, value in values.items()}
+        node.api.put("secrets", {"metadata": {"name": "s"}, "data": data})
+
+    def uses(key: str) -> dict[str, object]:
+        return {"env": [{"name": "PW", "valueFrom": {"secretKeyRef": {"name": "s", "key": key}}}]}
+
+    def assert_nothing_leaks() -> None:
+        log = node.config.data_dir / "agent/containerd/containerd.log"
+        reports = [(node.status(name), node.api.events(name)) for name in ("start", "null", "probe")]
+        assert "S3CR3T" not in repr((reports, caplog.text, log.exists() and log.read_text()))
+
+    caplog.set_level("INFO")
+    put_secret(word='serve --password "S3CR3T"', path="/S3CR3T\n", null="a\0S3CR3T")
+    programs = [{"command": ["$(PW)"], **uses("word")}, {"args": ["$(PW)"], **uses("path")}]
+    node.run("start", *programs, restartPolicy="Never")
+    node.run("null", {**SLEEP, **uses("null")})
+    node.run("probe", {**SLEEP, **uses("word"), "readinessProbe": {"exec": shell('echo "$PW"; false')}})
+    await node.until_ended("start")
+    await node.until_event("null", "Warning", "Failed", "Error: the environment variable PW contains a null byte")
+    await node.until_event("probe", "Warning", "Unhealthy", "Readiness probe failed: ***\n")
+    assert_nothing_leaks()
+    await node.stop_agent()
+    put_secret(word="changed", path="changed", null="changed")
+    await node.start_agent()
+    await node.until_ready("null")
+    for index, reason in enumerate(("executable file not found", "stat $(PW): no such file")):
+        assert f'exec: "$(PW)": {reason}' in node.container("start", index)["state"]["terminated"]["message"]
+    assert "S3CR3T" not in repr(node.status("start"))
+
+
 async def test_probes_and_hooks(node: TestNode) -> None:
     web = "echo ok > /www/index.html; exec httpd -f -p 8080 -h /www"
     get = {"httpGet": {"path": "/", "port": 8080}, "periodSeconds": 1}

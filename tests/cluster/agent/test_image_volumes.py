@@ -123,6 +123,6 @@ async def test_a_container_waits_with_the_reason_of_its_image_volume(tmp_path: P
             assert "absent:1" in await until_waiting(node, "absent", "ImagePullBackOff")
             assert "flat:1" in await until_waiting(node, "never", "ErrImageNeverPull")
             message = await until_waiting(node, "subpath", "CreateContainerError")
-            assert message == """ImageVolumeMountFailed: volume "v": subpath 'missing' does not exist"""
+            assert message == """ImageVolumeMountFailed: volume "v": 'missing': subpath does not exist"""
             assert mount_points(node.config.pods_dir)
     assert mount_points(tmp_path) == [] and not any((tmp_path / "agent/image-volumes").iterdir())

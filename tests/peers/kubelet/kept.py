@@ -244,6 +244,12 @@ ACCIDENTS_OF_KUBELET = (
 
 # Users can notice these.
 VISIBLE = (
+    Kept(
+        "An error names the subPathExpr and not its value, which may be a Secret's.",
+        "status containerStatuses main state waiting message",
+        lambda kubelet, knarr: "SubPath `" in str(kubelet) and "SubPath `$(" in str(knarr),
+        "mount-expression-root|mount-expression-up",
+    ),
     Kept("A pod has a part of its namespace's share of process ids.", "cgroup *pids.max", _is_a_share),
     Kept(
         "The downward API does not show kubelet's annotations of a pod's source.",

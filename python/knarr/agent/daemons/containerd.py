@@ -51,6 +51,7 @@ from ..runtime.trial import TrialPod, is_inconclusive
 from . import drop_ins
 from .configuration import CONFIG, Configuration
 from .cri_wait import wait_for_cri
+from .log_filter import LogFilter
 
 if TYPE_CHECKING:
     from knarr.kits.oci import Archive
@@ -86,6 +87,7 @@ class Containerd:
         self.cni_conf_dir = cni.conf_dir(config)
         self._pid_file = self.dir / "containerd.pid"
         self._process: Process | None = None
+        self._log_filter = LogFilter(self.dir / "containerd.log")
         self._stopping = False
         self._systemd_cgroup: bool | None = None
         self._starting = asyncio.Lock()
@@ -196,6 +198,7 @@ class Containerd:
         if process is not None:
             await process.stop(STOP_SECONDS)
         self._process = None
+        await asyncio.to_thread(self._log_filter.finish)
         for path in (self._pid_file, self.socket, Path(f"{self.socket}.ttrpc")):
             path.unlink(missing_ok=True)
 
@@ -270,7 +273,7 @@ class Containerd:
             folder.mkdir(parents=True, exist_ok=True)
         self.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.socket.unlink(missing_ok=True)
-        with open(self.dir / "containerd.log", "ab") as output, allowing_huge_pages():
+        with self._log_filter.start() as output, allowing_huge_pages():
             child = subprocess.Popen(
                 [binary, "--config", str(self.config_file)],
                 stdin=subprocess.DEVNULL,
@@ -315,6 +318,8 @@ class Containerd:
             await asyncio.to_thread(flush_images, str(self.dir / "root"))
 
     def _log_hint(self) -> str:
+        if self._process is None or not self._process.alive():
+            self._log_filter.finish()
         last_run = read_or_empty(self.dir / "containerd.log").rpartition("starting containerd")[2]
         errors = re.findall(
             r"(?m)(?:level=(?:fatal|error) |^containerd: |failed to load plugin.*?(?=error=.*(?i:cri)))(.*)", last_run

@@ -25,6 +25,7 @@ from .observed import CrashBackoff, Failure, has_run
 from .pleg import EXIT_POLL_DELAYS
 from .podspec import cgroup, dns_warnings, every_container, target_of
 from .probing.hooks import HookError, run_hook
+from .redaction import Redactor
 from .resize_actions import Resizer
 from .resources import init_and_main_containers, pod_huge_pages, pod_limits
 from .shared import WorkerContext
@@ -226,6 +227,7 @@ class PodActions(PodState):
             return
         await self._read_objects()
         facts = replace(facts, sources=self._sources())
+        self._redactors[name] = Redactor(spec, facts.sources.secrets)
         attempt = max((c.attempt for c in self.containers.values() if c.name == name), default=-1) + 1
         attempt = max(attempt, restarts)
         history = self._histories[name]
@@ -318,7 +320,10 @@ class PodActions(PodState):
         self, pool: FairSlots, hook: v1.LifecycleHandler, spec: v1.Container, container_id: str
     ) -> None:
         async with nullcontext() if "sleep" in hook else pool.hold():
-            await run_hook(self._shared.runtime, hook, spec, container_id, self._address())
+            try:
+                await run_hook(self._shared.runtime, hook, spec, container_id, self._address())
+            except HookError as error:
+                raise HookError(self.redactor(spec["name"]).output(str(error))) from None
 
     async def _run_post_start_hook(self, spec: v1.Container, container: Container, hook: v1.LifecycleHandler) -> None:
         try:

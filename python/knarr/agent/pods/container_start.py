@@ -40,6 +40,7 @@ from .podspec import (
     sidecar_limits_marker,
     termination_file,
 )
+from .redaction import Redactor
 from .resources import container_huge_pages
 from .security import sandbox_security, with_groups
 
@@ -205,6 +206,7 @@ class ContainerStarter:
         except (ConfigError, ImageMountError) as error:
             raise _report_config_error(error, record_event) from None
 
+        redactor = Redactor(container, facts.sources.secrets)
         was_misconfigured = name in self._misconfigured
         self._misconfigured.add(name)
         devices: dict[str, Allocation] = {}
@@ -252,7 +254,7 @@ class ContainerStarter:
                 self._misconfigured.discard(name)
                 if skips_pull and was_misconfigured:
                     raise _PullNeeded
-                return await self._validate_and_create(sandbox.id, spec, sandbox_request, record_event)
+                return await self._validate_and_create(sandbox.id, spec, sandbox_request, record_event, redactor)
 
         try:
             wanted = facts.real and env_files.references(container)
@@ -266,8 +268,9 @@ class ContainerStarter:
             with self._starting(sandbox_request):
                 await self._runtime.start_container(container_id)
         except RuntimeCallError as error:
-            record_event("Warning", "Failed", f"Error: {error.details}")
-            raise StartFailed("RunContainerError", error.details, container_id=container_id) from None
+            text = redactor.start_error(error.details)
+            record_event("Warning", "Failed", f"Error: {text}")
+            raise StartFailed("RunContainerError", text, container_id=container_id) from None
         if facts.real and (pages := container_huge_pages(pod, container)):
             group = f"{sandbox_request.cgroup_parent}/{container_id}"
             await asyncio.to_thread(Cgroups.detect().limit_container_huge_pages, group, pages)
@@ -282,16 +285,23 @@ class ContainerStarter:
         return replace(facts, sources=replace(facts.sources, env_files=files))
 
     async def _validate_and_create(
-        self, sandbox_id: str, spec: ContainerSpec, sandbox_request: SandboxSpec, record_event: RecordEvent
+        self,
+        sandbox_id: str,
+        spec: ContainerSpec,
+        sandbox_request: SandboxSpec,
+        record_event: RecordEvent,
+        redactor: Redactor,
     ) -> str:
         """Check the command, create the container and return its id. Raises StartFailed."""
         if any(map(is_binary, (*spec.command, *spec.args))):
             text = "the command refers to an environment variable that is not valid UTF-8"
+        elif invalid := next((name for name, value in spec.env if "\0" in value), None):
+            text = f"the environment variable {invalid} contains a null byte"
         else:
             try:
                 return await self._create(sandbox_id, spec, sandbox_request)
             except RuntimeCallError as error:
-                text = error.details
+                text = redactor.start_error(error.details)
         record_event("Warning", "Failed", f"Error: {text}")
         raise StartFailed("CreateContainerError", text)
 

@@ -410,10 +410,10 @@ def subpath(mount: v1.VolumeMount, container_variables: Callable[[], Mapping[str
             raise ConfigError(f"missing value for {', '.join(missing)}")
     if len(path) > PATH_BYTES_MAX:
         raise ConfigError(f"SubPath must not be longer than {PATH_BYTES_MAX} characters")
-    if path.startswith("/"):
-        raise ConfigError(f"error SubPath `{path}` must not be an absolute path")
+    if path.startswith("/"):  # The expanded path is not quoted, because it may have a Secret's value.
+        raise ConfigError(f"error SubPath `{expression or path}` must not be an absolute path")
     if ".." in path.split("/"):
-        raise ConfigError(f"unable to provision SubPath `{path}`: must not contain '..'")
+        raise ConfigError(f"unable to provision SubPath `{expression or path}`: must not contain '..'")
     return path
 
 

@@ -18,8 +18,9 @@ from . import interrupted
 from .env import Sources
 from .limits import PodSize
 from .observed import CrashBackoff, Failure, Rejection
-from .podspec import pod_dir
+from .podspec import every_container, pod_dir
 from .probing.probes import ContainerProbes
+from .redaction import Redactor
 from .referenced_objects import ObjectsOfKind, check_node_affinity, volume_of
 from .shared import WorkerContext
 from .status_reporter import Reporter
@@ -68,7 +69,7 @@ class PodState:
         self.pod = pod
         self.finished = False
         self.sandboxes = {s.id: s for s in sandboxes}
-        self.containers = {c.id: c for c in containers}
+        self.containers: dict[str, Container] = {}
         self._shared = shared
         self._latch = Latch()
         self._tasks = TaskSet(f"pod/{pod['metadata']['name']}")
@@ -91,6 +92,16 @@ class PodState:
         self._size = PodSize(pod)
         self._volumes = PodVolumes(self._context(), shared.pools)
         self._reporter = Reporter(shared.client, pod)
+        self._redactors: dict[str, Redactor] = {}  # by container name, with the values of its last start
+        for container in containers:
+            self._store_container(container)
+
+    def redactor(self, name: str) -> Redactor:
+        """The container's Redactor. If an earlier agent started the container, it has the Secrets' current values."""
+        if name in self._redactors:
+            return self._redactors[name]
+        spec = next((each for each in every_container(self.pod) if each["name"] == name), None)
+        return Redactor(spec or {"name": name}, self._objects("Secret"))
 
     def _record_event(self, kind: str, reason: str, message: str, container: str = "") -> None:
         self._shared.recorder.pod(self.pod, kind, reason, message, container)
@@ -177,13 +188,16 @@ class PodState:
             newest = max(self.sandboxes.values(), key=lambda s: s.attempt, default=None)
             ips = newest.ips if newest is not None else ()
         return Sources(
-            config_maps=ObjectsOfKind(shared.objects, self.pod, self._size.references, "ConfigMap"),
-            secrets=ObjectsOfKind(shared.objects, self.pod, self._size.references, "Secret"),
+            config_maps=self._objects("ConfigMap"),
+            secrets=self._objects("Secret"),
             services=shared.services(),
             allocatable=shared.allocatable(),
             pod_ips=ips,
             host_ips=shared.host().ips,
         )
+
+    def _objects(self, kind: str) -> ObjectsOfKind:
+        return ObjectsOfKind(self._shared.objects, self.pod, self._size.references, kind)
 
     def _address(self) -> str:
         """Return the pod's IP for probes and hooks, or "" if its sandbox has ended."""
@@ -223,6 +237,8 @@ class PodState:
         known = self.containers.get(container.id)
         if known is not None:
             container = replace(container, sandbox_id=container.sandbox_id or known.sandbox_id)
+        if container.message:
+            container = replace(container, message=self.redactor(container.name).start_error(container.message))
         self.containers[container.id] = container
 
     def _spawn(self, key: tuple[str, str], work: Any) -> None:

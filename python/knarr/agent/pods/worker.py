@@ -506,7 +506,7 @@ class PodWorker(ReleaseActions):
             container.started_at / 1e9,
             self._shared.clock,
             self._latch.set,
-            partial(self._warn, container=spec["name"]),
+            lambda reason, text: self._warn(reason, self.redactor(container.name).output(text), container.name),
             started=bool(before.get("started")),
             ready=bool(before.get("ready")),
             counts=self.probe_counts,

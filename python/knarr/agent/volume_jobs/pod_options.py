@@ -51,7 +51,8 @@ async def run_hook(runtime: Runtime, worker: PodWorker) -> None:
     except RuntimeCallError as error:
         raise JobError(f"{failed} failed: {error}", hint) from None
     if done.code:
-        raise JobError(f"{failed} exited with {done.code}: {' '.join(exec_output(done).split())[-300:]}", hint)
+        output = worker.redactor(wanted).output(exec_output(done))
+        raise JobError(f"{failed} exited with {done.code}: {' '.join(output.split())[-300:]}", hint)
 
 
 def _command(text: str) -> list[str]:

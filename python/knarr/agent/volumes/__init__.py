@@ -307,10 +307,13 @@ class PodVolumes:
                     if self._context.mounts:
                         pod_paths.protect_kubelet_copy(mount_point, self._context.pod_dir.parent)
                 except (VolumeError, OSError) as error:
+                    # An OSError's file name is a part of the expanded path.
+                    reason = (error.strerror if isinstance(error, OSError) else "") or error
+                    cause = f"{mount.get('subPathExpr') or part!r}: {reason}"
                     if is_image:
-                        raise ImageMountError(mount["name"], error) from None
+                        raise ImageMountError(mount["name"], cause) from None
                     where = f'volumeMount "{mount["name"]}" of container "{container["name"]}"'
-                    raise ConfigError(f"failed to prepare subPath for {where}: {error}") from None
+                    raise ConfigError(f"failed to prepare subPath for {where}: {cause}") from None
             path = mount["mountPath"]
             made.append(
                 Mount(

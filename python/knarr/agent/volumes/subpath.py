@@ -3,10 +3,13 @@
 The path is opened one component at a time, without following links and only below the volume. This is like openat2,
 for which the C library here has no wrapper. Then the opened directory is bind-mounted, so replacing a component by a
 link later has no effect. Source: pkg/volume/util/subpath/subpath_linux.go.
+
+The messages do not quote the path, because subPathExpr may have put a Secret's value into it.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 from contextlib import suppress
@@ -25,9 +28,9 @@ STEPS_MAX = 512
 def resolve(volume: Path, path: str) -> Path:
     """Resolve a subPath, following symlinks only within the volume. Raises VolumeError, OSError."""
     base = volume.resolve()
-    outside = VolumeError(f"subpath {path!r} not within volume path {volume}")
+    outside = VolumeError(f"subpath not within volume path {volume}")
     if "\0" in path:
-        raise VolumeError(f"subpath {path!r} contains a null byte")
+        raise VolumeError("subpath contains a null byte")
     resolved: list[str] = []
     pending = list(reversed(PurePosixPath(path).parts))
     for _ in range(STEPS_MAX):
@@ -47,7 +50,7 @@ def resolve(volume: Path, path: str) -> Path:
             pending += reversed(target.relative_to(root).parts)
         else:
             raise outside
-    raise VolumeError(f"subpath {path!r} has too many levels of directories or links")
+    raise VolumeError("subpath has too many levels of directories or links")
 
 
 def _read_link(base: Path, parents: list[str], name: str) -> PurePosixPath | None:
@@ -65,7 +68,7 @@ def open_below(base: Path, target: Path) -> int:
         tree.open_nofollow(relative.name or ".", parent) as found,
     ):
         if stat.S_ISLNK(os.fstat(found).st_mode):
-            raise OSError(f"{target} contains a link")
+            raise OSError(errno.ELOOP, "the path contains a link")
         return os.dup(found)
 
 
@@ -79,7 +82,7 @@ def bind(volume: Path, path: str, mount_point: Path, create: bool = True) -> Pat
         descriptor = open_below(base, target)
     except FileNotFoundError:
         if not create:
-            raise VolumeError(f"subpath {path!r} does not exist") from None
+            raise VolumeError("subpath does not exist") from None
         root = base.stat()
         tree.make_directories(base, target.relative_to(base).parts, stat.S_IMODE(root.st_mode), root.st_gid)
         descriptor = open_below(base, target)

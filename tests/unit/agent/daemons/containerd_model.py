@@ -70,6 +70,7 @@ class ContainerdModel:
             "TrialPod": lambda *arguments, handler: SimpleNamespace(run=lambda: self._try_pod(arguments[2], handler)),
             "Process": SimpleNamespace(of=lambda pid: self.processes[pid]),
             "Path": lambda path: directory / path[1:] if path.startswith("/proc/") else Path(path),
+            "LogFilter": lambda path: SimpleNamespace(start=lambda: path.open("ab"), finish=lambda: None),
             "find_by_arguments": self._find,
             "socket_dir": lambda *_: directory / "run",
             "boot_id": lambda: self.boot,

@@ -18,6 +18,7 @@ import pytest
 from knarr._core import PAUSE
 from knarr.agent import AgentConfig
 from knarr.agent.daemons.containerd import Containerd, pause_archive
+from knarr.agent.daemons.log_filter import LogFilter
 from knarr.agent.daemons.stray_shims import STRAY_SECONDS, StrayShims
 from knarr.agent.runtime import RuntimeCallError
 
@@ -191,3 +192,12 @@ async def test_processes_are_searched_for_shims_only_after_a_change_of_the_bundl
     assert await searches() == 1
     clock.return_value = 600
     assert await searches() == 1
+
+
+def test_the_log_lacks_the_errors_of_the_oci_runtime(tmp_path):
+    log_filter = LogFilter(tmp_path / "log")
+    with log_filter.start() as output:
+        output.write(b'error="OCI runtime create failed: exec: \\"\xff S3CR3T\\": not found"\nlevel=fatal the end\n')
+    log_filter.finish()
+    lines = (tmp_path / "log").read_text().splitlines()
+    assert lines == ['error="OCI runtime create failed (see the Events of the pod)', "level=fatal the end"]

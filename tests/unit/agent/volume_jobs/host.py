@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
 
 from knarr.agent.local_volumes import LocalVolumes, Record
+from knarr.agent.pods.redaction import Redactor
 from knarr.agent.runtime import ContainerState, ExecResult
 from knarr.agent.volume_holds import Holds
 from knarr.agent.volume_jobs import backup, changes, jobs, transfer
@@ -72,6 +73,7 @@ class Host:
             containers={key: SimpleNamespace(id=key, name=key, state=state) for key, state in states.items()},
             is_running=lambda: is_running,
             uses_volume=lambda wanted, _claim: wanted == volume,
+            redactor=lambda _name: Redactor({}, {}),
             names_claim=claim.__eq__,
             objects_changed=lambda: self.log.append(f"wake {name}"),
             probe_pause=SimpleNamespace(hold=pause_probes),

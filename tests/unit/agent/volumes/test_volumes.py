@@ -453,6 +453,20 @@ def test_an_empty_variable_in_a_subpath_does_not_mount_the_whole_volume(tmp_path
         volumes.container_mounts({"name": "c", "env": [{"name": "TENANT"}], "volumeMounts": [mount]}, SOURCES)
 
 
+@pytest.mark.parametrize("value", ["/S3CR3T", "../S3CR3T", "S3CR3T" * 50, "S3CR3T\0", "out/S3CR3T", "file/S3CR3T"])
+def test_the_error_of_a_subpath_names_its_expression_and_not_its_value(tmp_path: Path, value: str) -> None:
+    volumes, _ = setup(context(tmp_path, SOURCES, {"name": "e", "emptyDir": {}}))
+    volumes._context = dataclasses.replace(volumes._context, mounts=True)
+    (volumes.path_of("e") / "out").symlink_to("/")
+    (volumes.path_of("e") / "file").touch()
+    mount = {"name": "e", "mountPath": "/e", "subPathExpr": "$(PW)"}
+    with pytest.raises(ConfigError, match=r"\$\(PW\)") as raised:
+        volumes.container_mounts(
+            {"name": "c", "env": [{"name": "PW", "value": value}], "volumeMounts": [mount]}, SOURCES
+        )
+    assert "S3CR3T" not in str(raised.value)
+
+
 async def test_an_ephemeral_volume_rejects_a_claim_of_another_owner(tmp_path: Path) -> None:
     pod, client = context(tmp_path, SOURCES, {"name": "v", "ephemeral": {}}).pod, AsyncMock()
     owners = [{"uid": "other", "controller": True}]

@@ -241,7 +241,8 @@ async def run_probe(
             done = await runtime.exec_sync(target.container_id, command, int(timeout))
         except RuntimeCallError as error:
             if error.timed_out:
-                return ProbeResult(False, f'command timed out: "{" ".join(command)}" timed out after {int(timeout)}s')
+                words = " ".join(action.get("command") or ())
+                return ProbeResult(False, f'command timed out: "{words}" timed out after {int(timeout)}s')
             raise
         charge((len(done.stdout) + len(done.stderr)) // EXEC_BYTES_PER_PROBE)
         return ProbeResult(done.code == 0, exec_output(done))
