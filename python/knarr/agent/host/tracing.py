@@ -14,6 +14,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from knarr.kits.system.process import Process
+
 DETACH, SYSCALL = 17, 24
 GETREGSET, SETREGSET, SEIZE, INTERRUPT, SETSIGMASK = 0x4204, 0x4205, 0x4206, 0x4207, 0x420B
 TRACESYSGOOD = 1
@@ -21,7 +23,6 @@ NT_PRSTATUS = 1
 WALL = 0x40000000
 SYSCALL_STOP = 0x85  # SIGTRAP, marked by TRACESYSGOOD
 STEP_SECONDS = 0.001
-STEPS_MAX = 5000
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -77,19 +78,21 @@ class Tracee:
         return bool(self._stop_signal)
 
     def reap_child(self) -> None:
-        """Make the stopped thread collect one child that has ended."""
+        """Make the stopped thread collect one child that has ended.
+
+        There is no timeout, even in a frozen container: a thread that is released during the call would crash.
+        """
         self._prepare_call(self._abi.wait4, -1, 0, os.WNOHANG | WALL, 0)
         syscall_stops = 0
-        for _ in range(STEPS_MAX):
+        while syscall_stops < 2:  # one at the call's entry, and one at its exit
+            if Process.of(self._id) is None:
+                raise ProcessLookupError
             if self._stop_signal:
                 self._stop_signal = 0
                 self._trace(SYSCALL)
             time.sleep(STEP_SECONDS)
             if self.is_stopped() and self._stop_signal == SYSCALL_STOP:
                 syscall_stops += 1
-            if syscall_stops == 2:  # one at the call's entry, and one at its exit
-                return
-        raise TimeoutError(f"thread {self._id} does not run")
 
     def exit(self, code: int) -> None:
         """Make the stopped thread end its process with this exit code."""
