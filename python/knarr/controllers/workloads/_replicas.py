@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
@@ -21,7 +22,7 @@ from typing import Annotated, Any, Final, NamedTuple
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS, REPLICA_SETS
 from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
-from knarr.controllers._plans import patch_status, reference_to
+from knarr.controllers._plans import patch_status, reference_to, requeue
 from knarr.controllers._pods import (
     create_pods,
     delete_pod,
@@ -33,6 +34,7 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watc
 from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
+from knarr.controllers.workloads._backoff import Replacements
 from knarr.controllers.workloads._release_gate import (
     GATE_FIELD,
     has_other_gate,
@@ -152,6 +154,7 @@ class ReplicaReconciler:
         plan = Plan()
         found = views[Owner].get(*split(key))
         if found is None:
+            views.memory.pop(key, None)
             return plan
         selector = self.selector(found)
         if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
@@ -161,7 +164,7 @@ class ReplicaReconciler:
         groups = views.counts(PodGroup).of(found.uid, selector, found.namespace)
         active = [pods for pods in groups if _is_active(pods)]
         if found.deleted is None:
-            _scale_pods(state, sum(pods.number for pods in active))
+            _scale_pods(state, key, groups)
             if any(has_other_gate(pods.ready, pods.gate, found.gate) for pods in active):
                 plan.writes += update_gates(in_same_namespace(found, views[Pod].controlled_by(found.uid)), found.gate)
         _write_status(state, active, sum(pods.number for pods in groups if pods.deleted and pods.phase not in _ENDED))
@@ -201,16 +204,36 @@ def _is_active(pod: Pod | PodGroup | ReadyGroup) -> bool:
     return pod.deleted is None and pod.phase not in _ENDED
 
 
-def _scale_pods(state: _ReconcileState, active: int) -> None:
+def _count_delayed(state: _ReconcileState, key: str, groups: Sequence[PodGroup], missing: int) -> int:
+    """How many of the missing pods wait, because they replace failed ones.
+
+    Failed pods stay, so the memory has the number of those that are replaced already.
+    """
+    found, memory = state.found, state.views.memory
+    replacements = Replacements(state.views, (found.uid, found.generation))
+    if missing <= 0 and all(pods.ready == "True" for pods in groups if _is_active(pods)):
+        replacements.reset()
+    failed = sum(pods.number for pods in groups if pods.phase == "Failed" and pods.deleted is None)
+    delayed = max(min(failed - memory.pop(key, 0), missing), 0)
+    if delayed and replacements.try_next(state.plan, state.now):
+        delayed = 0
+    if failed:
+        memory[key] = failed - delayed
+    return delayed
+
+
+def _scale_pods(state: _ReconcileState, key: str, groups: Sequence[PodGroup]) -> None:
     """Plan the pod creations or deletions that reach the desired count. Failures are reported in the status."""
     plan, found = state.plan, state.found
     wanted = 1 if found.replicas is None else found.replicas
+    active = sum(pods.number for pods in groups if _is_active(pods))
     missing = wanted - active
+    due = missing - _count_delayed(state, key, groups, missing)
     regarding = reference_to(state.resource, found)
-    if missing > 0:
+    if due > 0:
         body = pod_from_template(found.template, controller_reference(state.resource, found.name, found.uid))
         body = with_gate(body, found.gate)
-        plan.writes += create_pods(regarding, [body] * min(missing, _BURST, pods_per_plan_max(body)))
+        plan.writes += create_pods(regarding, [body] * min(due, _BURST, pods_per_plan_max(body)))
     elif missing < 0:
         strays = {pod.uid for pod in state.views[Pod].strays(found.uid, state.selector)}
         owned = [pod for pod in state.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _is_active(pod)]
@@ -300,7 +323,7 @@ def _count_available(state: _ReconcileState, ready: int) -> int:
     ]
     later = [wait for wait, _ in waits if wait]
     if later:
-        state.plan.requeue_after = min(later) + 0.01
+        requeue(state.plan, min(later) + 0.01)
     return sum(number for wait, number in waits if wait == 0.0)
 
 

@@ -26,6 +26,7 @@ from knarr.controllers.runtime.objects import adopt, controller_reference, relea
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, ItsController, Itself
 from knarr.controllers.workloads import _revisions
+from knarr.controllers.workloads._backoff import Replacements
 from knarr.controllers.workloads._daemonset.census import Census, drop_census, take_census
 from knarr.controllers.workloads._daemonset.nodes import REVISION, DaemonSet, Node, Pod, new_pod
 from knarr.controllers.workloads._daemonset.rollout import (
@@ -45,7 +46,6 @@ from knarr.controllers.workloads._restart.hold import seconds_held
 from knarr.controllers.workloads._revisions import LatestRevision, Revision
 
 _BURST: Final = 250  # pods created, and pods deleted, per reconcile
-_BACKOFF_MIN, _BACKOFF_MAX = 1.0, 900.0  # seconds between deletions of failed pods on one node
 _STATUS_GROUP, _PODS_GROUP = 1, 2  # Revisions and owner references are written first, in group 0.
 
 
@@ -195,7 +195,6 @@ def _group_by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
 def _sync_nodes(state: _ReconcileState) -> RolloutStep:
     """Give each node in `state.wanted` one pod. Delete surplus pods, and pods that may not stay on their node."""
     step = RolloutStep()
-    _expire_backoffs(state)
     for node in sorted(
         state.wanted | (state.census.nodes.keys() & state.pods.keys()), key=state.census.nodes.__getitem__
     ):
@@ -221,7 +220,7 @@ def _delete_surplus(state: _ReconcileState, node: str, pods: list[Pod], step: Ro
             continue
         name = f"daemon pod {pod.namespace}/{pod.name} on node {node}"
         if pod.phase == "Failed":
-            if _try_start_backoff(state, node):
+            if Replacements(state.views, (found.uid, found.generation, node)).try_next(state.plan, state.now):
                 state.add_event("FailedDaemonPod", f"Found failed {name}, will try to kill it", warning=True)
                 step.delete.append(pod)
         elif pod.phase == "Succeeded":
@@ -239,31 +238,6 @@ def _delete_surplus(state: _ReconcileState, node: str, pods: list[Pod], step: Ro
     step.delete += new[1:] + old[1:]
     if new and old and (old[0].ready != "True" or new[0].seconds_until_available(found, state.now) == 0.0):
         step.delete.append(old[0])
-
-
-def _backoffs(state: _ReconcileState) -> dict[tuple[str, str, int], tuple[datetime, float]]:
-    """Maps (set's uid, node, generation) to when a failed pod was last deleted, and the back-off from that time."""
-    backoffs: dict[tuple[str, str, int], tuple[datetime, float]] = state.views.memory.setdefault("pauses", {})
-    return backoffs
-
-
-def _expire_backoffs(state: _ReconcileState) -> None:
-    backoffs = _backoffs(state)
-    for old in [old for old, (at, _) in backoffs.items() if (state.now - at).total_seconds() > 2 * _BACKOFF_MAX]:
-        del backoffs[old]
-
-
-def _try_start_backoff(state: _ReconcileState, node: str) -> bool:
-    """Return whether a failed pod on this node may be deleted now. If so, double the delay before the next one."""
-    backoffs = _backoffs(state)
-    key = (state.found.uid, node, state.found.generation or 0)
-    since, pause = backoffs.get(key, (state.now, 0.0))
-    left = pause - (state.now - since).total_seconds()
-    if left > 0:
-        requeue(state.plan, left)
-        return False
-    backoffs[key] = state.now, min(max(2 * pause, _BACKOFF_MIN), _BACKOFF_MAX)
-    return True
 
 
 def _plan_pod_writes(state: _ReconcileState, step: RolloutStep) -> None:

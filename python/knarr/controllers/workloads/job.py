@@ -22,6 +22,7 @@ from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself
+from knarr.controllers.workloads._backoff import JOB_DELAY
 from knarr.controllers.workloads._job import backoff, indexes, policy
 from knarr.controllers.workloads._job.count import (
     Change,
@@ -275,7 +276,7 @@ def _indexes_to_start(state: JobState, plan: Plan, missing: int) -> list[int]:
 
 def _index_backoff(state: JobState, index: int) -> float:
     pod = state.replaced[index]
-    return backoff.remaining_delay(sum(state.index_failures(pod)) + 1, state.ended_at(pod), state.now)
+    return JOB_DELAY.remaining(sum(state.index_failures(pod)) + 1, state.ended_at(pod), state.now)
 
 
 def _inherited_failures(state: JobState, index: int) -> tuple[int, int]:

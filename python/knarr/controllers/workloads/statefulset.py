@@ -1,6 +1,7 @@
 """StatefulSet: runs pods with ordinals, each with its own name and volumes.
 
     missing ordinals          ->  created in ascending order; an ordered set waits until earlier pods are available
+    pods that have ended      ->  deleted and created again, after a delay that doubles until the pod becomes ready
     ordinals beyond the size  ->  deleted in descending order; an ordered set waits until the kept pods are available
     pods of an old template   ->  replaced from the last down to the partition, maxUnavailable at a time
 
@@ -27,6 +28,7 @@ from knarr.controllers.runtime.objects import adopt, release, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, slow_start
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
 from knarr.controllers.workloads import _revisions
+from knarr.controllers.workloads._backoff import Replacements
 from knarr.controllers.workloads._release_gate import (
     GATE_FIELD,
     end_gate,
@@ -220,14 +222,17 @@ def _ensure_pods(state: _ReconcileState) -> bool:
     missing: list[Member] = []
     for member in state.kept:
         pod = member.pod
+        replacements = Replacements(state.views, (found.uid, found.generation, member.name))
         if pod is None:
             if _may_create(state, member):
                 _apply_retention(state, member, condemned=False)
                 missing.append(member)
         elif pod.ended:
-            if pod.deleted is None:
+            if pod.deleted is None and replacements.try_next(state.plan, state.now):
                 state.delete(member)
         else:
+            if pod.ready == "True":
+                replacements.reset()
             _repair_pod(state, member, pod)
             if not found.ordered or not state.is_unavailable(member):
                 continue

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 import pytest
+from knarr.controllers.workloads._backoff import JOB_DELAY
 from knarr.controllers.workloads._daemonset import nodes as daemon_rows
 from knarr.controllers.workloads._daemonset.rollout import has_current_template
 from knarr.controllers.workloads._deployment import rollout, status
@@ -223,8 +224,8 @@ def test_a_jobs_back_off_counts_each_failure_since_the_last_success_once():
     assert wait_after(pod(2), pod(4, is_tracked=False)) == 2 + 20
     assert wait_after(pod(10, "Succeeded"), pod(11), pod(12, "Succeeded"), pod(13)) == 13 + 10
     assert wait_after(pod(14, "Succeeded")) == 0
-    assert [backoff.remaining_delay(count, START, START) for count in (0, 7, 10**4)] == [0, 600, 600]
-    assert backoff.remaining_delay(1, START, START + timedelta(hours=1)) == 0
+    assert [JOB_DELAY.remaining(count, START, START) for count in (0, 7, 10**4)] == [0, 600, 600]
+    assert JOB_DELAY.remaining(1, START, START + timedelta(hours=1)) == 0
 
 
 def codes(operator, *values, **more):

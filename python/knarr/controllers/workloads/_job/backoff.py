@@ -10,11 +10,10 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
+from knarr.controllers.workloads._backoff import JOB_DELAY
 from knarr.controllers.workloads._job.pods import Pod, PodDetail, PodFailure
 from knarr.kits.text.timestamps import time_or_none
 
-_DELAY_MIN: Final = timedelta(seconds=10)
-_DELAY_MAX: Final = timedelta(minutes=10)
 _GRACE_SECONDS_MAX: Final = 2**31  # A cap, because the API accepts grace periods that would overflow a datetime.
 _NEVER: Final = datetime.min.replace(tzinfo=UTC)
 
@@ -33,14 +32,6 @@ def ended_at(pod: PodDetail, outcome: PodFailure) -> datetime:
     if deleted is not None:
         deleted -= timedelta(seconds=min(pod.grace or 0, _GRACE_SECONDS_MAX))
     return unready or deleted or time_or_none(pod.created) or _NEVER
-
-
-def remaining_delay(failures: int, last: datetime, now: datetime) -> float:
-    """Seconds until the next pod may be created."""
-    if not failures:
-        return 0.0
-    pause: timedelta = min(_DELAY_MIN * 2 ** min(failures - 1, 10), _DELAY_MAX)
-    return max(0.0, (last + pause - now).total_seconds())
 
 
 @dataclass(slots=True)
@@ -75,4 +66,4 @@ class FailureStreak:
 
     def wait(self, now: datetime) -> float:
         """Seconds until the next pod may be created."""
-        return remaining_delay(self.failures, self.last, now)
+        return JOB_DELAY.remaining(self.failures, self.last, now)
