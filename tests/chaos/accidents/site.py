@@ -92,11 +92,9 @@ class Site:
         eventually(lambda: (json.loads(state.read_bytes())["roles"].get(role) or {"pid": pid})["pid"] != pid)
 
     def free_disks(self, api: Api) -> None:
-        """Give the disks their size back. Only a restart makes an agent forget its DiskPressure within five minutes."""
+        """Give the disks their size back."""
         for node in self.nodes.values():
             node.free()
-        for name in pressed_nodes(api):
-            self.kill(name, "agent")
         eventually(lambda: not pressed_nodes(api), seconds=420, step=0.5)
 
 

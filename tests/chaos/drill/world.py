@@ -85,7 +85,7 @@ class World:
         self._addresses = itertools.cycle(range(20, 250))
 
     def flags(self, master: bool) -> tuple[str, ...]:
-        """A host's settings. Without a threshold for the disk, no step waits five minutes for DiskPressure."""
+        """A host's settings. Without a threshold for the disk, no step waits for DiskPressure to end."""
         common = ("--runtime", self.options.runtime, "--eviction-hard", "memory.available<1Mi,nodefs.available<0%")
         backups = (
             f"--volume-backup-dir={self.volume_backup_dir}",

@@ -11,10 +11,11 @@ from typing import Any
 
 import pytest
 from knarr.agent.node.machine import measure
+from knarr.agent.node.pressure import Observation
 from knarr.agent.pods.podspec import cgroup, sidecar_limits_marker
 from knarr.agent.server.handlers import Response
 
-from tests.cluster.agent.node import TestNode
+from tests.cluster.agent.node import NODE, TestNode
 from tests.support.isolation import cgroups_below
 from tests.support.polling import until
 
@@ -67,7 +68,7 @@ async def test_resources_change_in_place_and_are_measured(node: TestNode) -> Non
     assert await pod_cpu_ns() >= before > 0, "the pod's counter outlasts its containers"
 
 
-async def test_pods_go_for_the_disk_they_use(node: TestNode) -> None:
+async def test_pods_go_for_the_disk_they_use(node: TestNode, monkeypatch) -> None:
     """One is beyond its own limit; then the node's disk is declared short."""
     write = f"head -c 3000000 /dev/zero >/file; {LOOP}"
     limited = {"resources": {"limits": {"ephemeral-storage": "1Mi"}}}
@@ -81,12 +82,18 @@ async def test_pods_go_for_the_disk_they_use(node: TestNode) -> None:
     assert status["reason"] == "Evicted"
     assert status["message"] == "Pod ephemeral local storage usage exceeds the total limit of containers 1Mi. "
     assert node.agent is not None
-    node.agent.keeper._thresholds = {"nodefs.available": "100%"}
+    disk = Observation(5_000_000, 100_000_000), Observation(0, 0)
+    monkeypatch.setattr("knarr.agent.node.disk_accounting.measure_filesystem", lambda _: disk)
+    node.agent.keeper._thresholds = {"nodefs.available": "10%"}
     await node.until_ended("large")
     status = node.status("large")
     assert status["message"].startswith("The node was low on resource: ephemeral-storage. Threshold quantity: ")
     assert {c["type"]: c.get("reason") for c in status["conditions"]}["DisruptionTarget"] == "TerminationByKubelet"
     await node.api.until(lambda: node.condition("DiskPressure")[0] == "True")
+    await node.api.until(lambda: "NoPodToEvict" in [reason for _, reason, _ in node.api.events(NODE)])
+    assert node.ready("small")
+    disk = Observation(50_000_000, 100_000_000), disk[1]
+    await node.api.until(lambda: node.condition("DiskPressure")[0] == "False")
 
 
 async def test_a_sidecar_that_an_earlier_release_started_may_exceed_its_storage_limit(node: TestNode) -> None:

@@ -88,6 +88,7 @@ async def test_an_image_that_cannot_be_removed_does_not_stop_eviction(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with TestNode(tmp_path, "hollow", eviction_hard={"nodefs.available": "1Ei"}) as node:
+        monkeypatch.setattr("knarr.agent.node.pressure.worth_evicting", lambda victims, *_, **__: victims)
         assert node.agent is not None
         node.run("p", {})
         await node.until_ready("p")

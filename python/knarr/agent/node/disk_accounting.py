@@ -137,7 +137,8 @@ class DiskAccounting:
         facts, device = self._facts(), os.stat(disk).st_dev
         measure = partial(_usage_on_device, device, inodes)
         has_images = os.stat(self.directory_of("imagefs")).st_dev == device
-        usage = NamespaceUsage(used=Counter(self._image_bytes if has_images and not inodes else {}))
+        images = Counter(self._image_bytes if has_images and not inodes else {})
+        usage = NamespaceUsage(used=images.copy(), images=images)
 
         async def add_pod(worker: PodWorker) -> None:
             home = pod_dir(facts, worker.pod)
@@ -155,7 +156,7 @@ class DiskAccounting:
             if worker.containers and not worker.is_finished_and_idle:
                 total = used + sum(usage.claims[f"{worker.namespace}/{name}"] for name in worker.writable_claims())
                 usage.pods[worker.uid] = PodDiskUsage(
-                    worker.namespace, is_critical(worker.pod), total, used - requested
+                    worker.namespace, is_critical(worker.pod), total, used - requested, used
                 )
 
         async def add_volume(path: Path, record: Record, is_in_bin: bool) -> None:

@@ -1,7 +1,7 @@
 """Watches memory, disk and process ids of the node, removes unused images and evicts pods.
 
 `pressure` and `garbage_collection` make the decisions. Unused images are removed and the bin is emptied before any
-pod is evicted, and only one pod is evicted in each round.
+pod is evicted, only one pod is evicted in each round, and none if that would not help.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Housekeeper:
         self._thresholds = eviction_thresholds(config)
         self._remove_dead_containers = remove_dead_containers
         self._disk, self._shares, self._bin = disk, shares, reclaimer
-        self._state_without_victims: object = None  # the node's state when a scan last found no pod to evict
+        self._states_without_victims: dict[str, object] = {}  # by signal: when a scan last found no pod to evict
         self._collecting = asyncio.Lock()
         self._images: dict[str, ImageRecord] = {}
         self._tasks = TaskSet("eviction")
@@ -103,21 +103,38 @@ class Housekeeper:
         on_disk = await self._bin.make_room(filter(pressure.is_disk_signal, signals), self._thresholds)
         urgent = [signal for signal in signals if not pressure.is_disk_signal(signal)]
         signals = urgent + on_disk
-        if self.pressures.observe(signals, now):
+        if self.pressures.observe(signals, pressure.signals_not_clear(self._thresholds, seen), now):
             self._node.request_update()
         self._disk.record_users(self._workers())
         if now - self._collected_at >= COLLECT_SECONDS:
-            self._collected_at, self._state_without_victims = now, None
+            self._collected_at, self._states_without_victims = now, {}
             async with self._collecting:
                 await self._remove_unused_images(seen["imagefs.available"])
         running = [w for w in self._workers() if not w.ended and any(s.ready for s in w.sandboxes.values())]
         limited = [w for w in running if pressure.has_storage_limit(w.pod)]
         stats = {s.id: s for s in await self._runtime.stats()} if signals or limited else {}
-        if urgent and not self._is_victim_stopping(now):
-            await self._reclaim_resource(urgent[0], seen, running, stats)
+        is_freeing = bool(urgent) and (
+            self._is_victim_stopping(now) or await self._reclaim_first(urgent, seen, running, stats)
+        )
         has_evicted = await self._run_scans({w.uid: partial(self._enforce_limits, w, stats) for w in limited})
-        if on_disk and not urgent and not has_evicted:
-            await self._run_scans({"node": partial(self._reclaim_resource, on_disk[0], seen, running, stats)})
+        if on_disk and not is_freeing and not has_evicted:
+            await self._run_scans({"node": partial(self._reclaim_first, on_disk, seen, running, stats)})
+
+    async def _reclaim_first(
+        self,
+        signals: Sequence[str],
+        seen: Mapping[str, Observation],
+        running: Sequence[PodWorker],
+        stats: Mapping[str, ContainerStats],
+    ) -> bool:
+        """Reclaim the first resource of which anything can be freed. Returns whether there is one."""
+        tried = set()  # nodefs and imagefs are often one disk.
+        for signal in signals:
+            if (key := (pressure.resource(signal), seen[signal].capacity)) not in tried:
+                tried.add(key)
+                if await self._reclaim_resource(signal, seen, running, stats):
+                    return True
+        return False
 
     def _is_victim_stopping(self, now: float) -> bool:
         """Whether the last evicted pod still holds its resources. The next eviction waits for it, so that a slow stop
@@ -177,49 +194,56 @@ class Housekeeper:
         seen: Mapping[str, Observation],
         running: Sequence[PodWorker],
         stats: Mapping[str, ContainerStats],
-    ) -> None:
+    ) -> bool:
+        """Returns whether anything is being freed."""
         name, capacity = pressure.resource(signal), seen[signal].capacity
         self._recorder.node("Warning", "EvictionThresholdMet", f"Attempting to reclaim {name}")
-        namespaces, hogs = pressure.NamespaceUsage(), set[str]()
+        namespaces = pressure.NamespaceUsage()
+        worth_evicting = partial(
+            pressure.worth_evicting, signal=signal, threshold=self._thresholds[signal], seen=seen[signal]
+        )
         if pressure.is_disk_signal(signal):
             if await self.remove_garbage() and not self._pressure_signals(await self._measure_signals()):
-                return
-            free_steps = seen[signal].available // (capacity * RESCAN_FRACTION)
-            state = signal, free_steps, {worker.uid for worker in running}, self._shares.namespaces
-            if state == self._state_without_victims:
-                return
+                return True
+            # The runtime reports the growth of a writable layer later than the disk does.
+            amounts = seen[signal].available, sum(each.writable + each.writable_inodes for each in stats.values())
+            steps = [amount // (capacity * RESCAN_FRACTION) for amount in amounts]
+            state = steps, {worker.uid for worker in running}, self._shares.namespaces
+            if state == self._states_without_victims.get(signal):
+                return False
             usages = await asyncio.gather(*(self._disk.pod_usage(worker, stats) for worker in running))
             small = capacity * pressure.NEGLIGIBLE_FRACTION
             namespaces = (await self._disk.usage_by_signal([signal], self._workers(), stats))[signal]
             large = {uid for uid, pod in namespaces.pods.items() if pod.ephemeral_excess >= small}
-            usages = [
-                u for u in usages if u.pod["metadata"]["uid"] in large or not self._shares.is_freeing_space(u.pod)
-            ]
+            usages = [u for u in usages if u.uid in large or not self._shares.is_freeing_space(u.pod)]
             victims = pressure.select_victims(pressure.rank_for_eviction(signal, usages), namespaces, capacity)
-            self._state_without_victims = None if victims else state
+            victims = worth_evicting(victims, namespaces.freed_by_pod(capacity))
+            self._states_without_victims[signal] = None if victims else state
             if victims and not await self._bin.make_room([signal], self._thresholds):
-                return  # Evict nothing: a claim was deleted during the scans, so emptying the bin frees space.
+                return True  # Evict nothing: a claim was deleted during the scans, so emptying the bin frees space.
         elif signal == pressure.MEMORY:
             usages = [self._memory_and_pid_usage(worker, stats) for worker in running]
             for_pods = unreserved_resources(self._node.machine, self._config)["memory"]
             victims = pressure.select_memory_victims(usages, for_pods)
-            hogs = set(pressure.memory_hogs(usages, for_pods))
+            victims = worth_evicting(victims, {usage.uid: sum(usage.memory.values()) for usage in usages})
         else:
             usages = [self._memory_and_pid_usage(worker, stats) for worker in running]
             for usage in usages:
                 namespaces.used[usage.namespace] += usage.processes
-            hogs = namespaces.hogs(capacity)
             victims = pressure.select_victims(pressure.rank_for_eviction(signal, usages), namespaces, capacity)
+            victims = worth_evicting(victims, {usage.uid: usage.processes for usage in usages})
         if victims:
-            worker = next(worker for worker in running if worker.uid == victims[0].pod["metadata"]["uid"])
+            worker = next(worker for worker in running if worker.uid == victims[0].uid)
             worker.evict(signal, pressure.eviction_message(signal, self._thresholds, seen, victims[0]), disruption=True)
             self._victim_uid, self._evicted_at = worker.uid, time.monotonic()
-            self.pressures.record_eviction(signal, of_hog=worker.namespace in hogs)
-            return
+            return True
         log.warning("no pod to evict", extra={"resource": name})
-        for namespace, _ in namespaces.used.most_common(1):
-            text = f"No pod can be evicted to reclaim {name}. The namespace {namespace} uses the most"
-            self._recorder.node("Warning", "NoPodToEvict", text)
+        text = f"No eviction would reclaim enough {name}"
+        for namespace, used in namespaces.used.most_common(1):
+            if used >= capacity * pressure.NEGLIGIBLE_FRACTION:
+                text += f". The namespace {namespace} uses the most"
+        self._recorder.node("Warning", "NoPodToEvict", text)
+        return False
 
     def _memory_and_pid_usage(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
         """Measure a pod's memory and process ids."""

@@ -8,7 +8,7 @@ pkg/kubelet/apis/config/v1beta1/defaults_linux.go.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -39,8 +39,14 @@ BEYOND_SHARE_REASON = "NamespaceBeyondShare"
 SYSTEM_NAMESPACE = "kube-system"
 HOG_FRACTION, MODEST_FRACTION, NEGLIGIBLE_FRACTION = 0.10, 0.05, 0.01
 """Fractions of the capacity by which `select_victims` classifies a namespace's usage."""
-TRANSITION_SECONDS = 300.0
-"""How long a pressure is reported after it has ended."""
+NEGLIGIBLE_AMOUNTS: Final = {"memory": 4 << 20, "ephemeral-storage": 16 << 20, "inodes": 1000, "pids": 10}
+"""An idle pod may use this much. On a small node, the limit is NEGLIGIBLE_FRACTION of the capacity."""
+RELIEF_FRACTION = 0.25
+"""Evictions must be able to free this fraction of what is missing."""
+MARGIN_OF_THRESHOLD, MARGIN_OF_CAPACITY = 0.5, 0.05
+"""A signal is clear when it exceeds its threshold by the smaller of these two fractions."""
+TRANSITION_SECONDS = 60.0
+"""How long a pressure is reported after its shortage, while the signal is not clear."""
 
 
 class Observation(NamedTuple):
@@ -61,6 +67,15 @@ def signals_below_threshold(thresholds: Mapping[str, str], seen: Mapping[str, Ob
     """Signals below their thresholds. Memory comes first, because it is handled first."""
     found = [s for s, t in thresholds.items() if s in seen and seen[s].available < threshold_value(t, seen[s].capacity)]
     return sorted(found, key=lambda signal: signal != MEMORY)
+
+
+def signals_not_clear(thresholds: Mapping[str, str], seen: Mapping[str, Observation]) -> Iterator[str]:
+    """Signals below their thresholds, or only a little above them."""
+    for signal in thresholds.keys() & seen.keys():
+        available, capacity = seen[signal]
+        threshold = threshold_value(thresholds[signal], capacity)
+        if available < threshold + min(threshold * MARGIN_OF_THRESHOLD, capacity * MARGIN_OF_CAPACITY):
+            yield signal
 
 
 def condition_for_signal(signal: str) -> str:
@@ -103,6 +118,10 @@ class Usage:
     volumes: int = 0  # bytes on disk
     processes: int = 0
     limits_sidecars: bool = True  # whether the pod's sidecars are held to their own ephemeral-storage limits
+
+    @property
+    def uid(self) -> str:
+        return str(self.pod["metadata"]["uid"])
 
     @property
     def namespace(self) -> str:
@@ -157,6 +176,7 @@ class PodDiskUsage(NamedTuple):
     is_critical: bool
     used: int  # The figure includes the local volumes that the pod can write to.
     ephemeral_excess: int  # the usage outside local volumes, minus the pod's request
+    ephemeral: int = 0  # the usage outside local volumes
 
 
 @dataclass
@@ -166,6 +186,7 @@ class NamespaceUsage:
     used: Counter[str] = field(default_factory=Counter)
     requested: Counter[str] = field(default_factory=Counter)  # The usage covered by requests and claims.
     persistent: Counter[str] = field(default_factory=Counter)  # The part in volumes, which eviction cannot free.
+    images: Counter[str] = field(default_factory=Counter)  # The part in images.
     claims: Counter[str] = field(default_factory=Counter)  # The usage of each local volume, by NAMESPACE/CLAIM.
     pods: dict[str, PodDiskUsage] = field(default_factory=dict)  # the started pods, by uid
 
@@ -175,6 +196,28 @@ class NamespaceUsage:
 
     def hogs(self, capacity: int) -> set[str]:
         return {name for name, excess in self.excess(capacity).items() if excess >= capacity * HOG_FRACTION}
+
+    def freed_by_pod(self, capacity: int) -> dict[str, int]:
+        """The disk that each pod's eviction frees, by uid. Images count only if they hog the disk themselves."""
+        pod_counts = Counter(pod.namespace for pod in self.pods.values())
+        images = {name: size for name, size in self.images.items() if size >= capacity * HOG_FRACTION}
+        return {
+            uid: pod.ephemeral + images.get(pod.namespace, 0) // pod_counts[pod.namespace]
+            for uid, pod in self.pods.items()
+        }
+
+
+def worth_evicting(
+    victims: Sequence[Usage], freed: Mapping[str, int], signal: str, threshold: str, seen: Observation
+) -> list[Usage]:
+    """Leave out the victims that free next to nothing, and all of them if they cannot relieve the shortage.
+
+    freed: the amount that each pod's eviction frees, by uid.
+    """
+    least = min(NEGLIGIBLE_AMOUNTS[resource(signal)], seen.capacity * NEGLIGIBLE_FRACTION)
+    useful = [usage for usage in victims if freed.get(usage.uid, 0) >= least]
+    missing = threshold_value(threshold, seen.capacity) - seen.available
+    return useful if sum(freed[usage.uid] for usage in useful) >= missing * RELIEF_FRACTION else []
 
 
 def select_victims(ranked: Sequence[Usage], namespaces: NamespaceUsage, capacity: int) -> list[Usage]:
@@ -247,24 +290,17 @@ def _storage_limits(pod: v1.Pod, with_sidecars: bool = True) -> dict[str, str]:
 
 
 class Pressures:
-    """The pressure conditions of the node. A condition stays set for five minutes after its shortage has ended. If a
-    namespace caused the shortage by hogging the resource, the condition is cleared at once."""
+    """The pressure conditions of the node. A condition ends as soon as its signals are clear. Near a threshold it stays
+    for TRANSITION_SECONDS, so that it does not flap."""
 
     def __init__(self) -> None:
-        self._seen: dict[str, float] = {}
-        self._caused_by_hog: dict[str, bool] = {}  # by condition
+        self._short_at: dict[str, float] = {}  # by signal
         self.now: tuple[str, ...] = ()
 
-    def record_eviction(self, signal: str, of_hog: bool) -> None:
-        self._caused_by_hog[condition_for_signal(signal)] = of_hog
-
-    def observe(self, signals: Iterable[str], now: float) -> bool:
-        """Record the signals that are below their thresholds. Returns whether the conditions changed. now: seconds."""
-        current = dict.fromkeys(map(condition_for_signal, signals), now)
-        for name in self._seen.keys() - current.keys():
-            if self._caused_by_hog.pop(name, False):
-                del self._seen[name]
-        self._seen |= current
-        self._seen = {name: at for name, at in self._seen.items() if now - at < TRANSITION_SECONDS}
-        before, self.now = self.now, tuple(sorted(self._seen))
+    def observe(self, short: Iterable[str], not_clear: Iterable[str], now: float) -> bool:
+        """Record the signals that are short. Returns whether the conditions changed. now: seconds."""
+        recent = {signal: at for signal, at in self._short_at.items() if now - at < TRANSITION_SECONDS}
+        self._short_at = {signal: recent[signal] for signal in not_clear if signal in recent}
+        self._short_at |= dict.fromkeys(short, now)
+        before, self.now = self.now, tuple(sorted(set(map(condition_for_signal, self._short_at))))
         return before != self.now

@@ -64,9 +64,9 @@ async def test_usage_that_is_spread_over_many_pods_counts_if_it_hogs_the_disk(no
 
 @pytest.mark.parametrize(
     ("claim", "size_kib", "has_pod", "victims"),
-    [("1Ki", 900, True, ["db"]), ("1Ki", 900, False, []), ("1Mi", 900, True, ["modest"]), ("1Ti", 3000, True, ["db"])],
+    [("1Ki", 900, True, []), ("1Ki", 900, False, []), ("1Mi", 900, True, ["modest"]), ("1Ti", 3000, True, [])],
 )
-async def test_a_local_volume_counts_beyond_its_claim_and_keeps_its_data(node, claim, size_kib, has_pod, victims):
+async def test_a_volume_beyond_its_claim_costs_neither_its_idle_pod_nor_others(node, claim, size_kib, has_pod, victims):
     volumes = LocalVolumes(node.config.data_dir)
     file = volumes.open(volumes.default / "pvc-1", Record(claim="db/data", size=claim), False) / "file"
     file.write_bytes(data := os.urandom(size_kib * KIB))
@@ -112,6 +112,13 @@ async def test_empty_files_count_when_inodes_are_short(node) -> None:
     for number in range(50):
         (directory / str(number)).touch()
     assert await evicted(node) == ["files"]
+
+
+async def test_no_pod_pays_for_a_file_of_the_host(node) -> None:
+    (directory,) = node.config.pods_dir.glob("*/volumes/*/v")
+    (directory / "file").write_bytes(b"a little")
+    assert await evicted(node) == []
+    await node.api.until(lambda: "NoPodToEvict" in [reason for _, reason, _ in node.api.events(NODE)])
 
 
 async def test_neighbours_do_not_pay_for_a_critical_pod(node) -> None:
@@ -358,25 +365,27 @@ async def test_memory_is_reclaimed_from_a_hog_with_small_pods_of_high_priority(t
         percents = zip(await node.agent.runtime.containers(), (8, 0, 7, 6), strict=True)
         stats = [Mock(id=each.id, working_set=node.agent.node.machine.memory * n // 100) for each, n in percents]
         node.agent.runtime.stats = AsyncMock(return_value=stats)
+        seen = {"memory.available": Observation(0, 100), "imagefs.available": Observation(100, 100)}
+        node.agent.keeper._measure_signals = AsyncMock(return_value=seen)
         assert await evicted(node) == ["hog"]
         await node.api.until(lambda: node.api.get("pods", "p2", "hog")["status"]["phase"] == "Failed")
 
 
 @pytest.mark.parametrize("signal", ["memory.available", "pid.available"])
-@pytest.mark.parametrize(("percent", "lingers"), [(50, False), (1, True)])
-async def test_pressure_ends_with_the_shortage_if_a_hog_was_evicted(tmp_path, signal, percent, lingers):
+@pytest.mark.parametrize(("percent", "victims"), [(50, ["a"]), (0, [])])
+async def test_pressure_ends_with_the_shortage(tmp_path, signal, percent, victims):
     async with TestNode(tmp_path, "hollow", eviction_hard={signal: "10%"}) as node:
         await start(node, "a", 0)
-        keeper, memory = node.agent.keeper, {"c": node.agent.node.machine.memory * percent // 100}
+        keeper = node.agent.keeper
         seen = {signal: Observation(0, 100), "imagefs.available": Observation(100, 100)}
         keeper._measure_signals = AsyncMock(return_value=seen)
-        keeper._memory_and_pid_usage = lambda worker, _: Usage(worker.pod, memory, processes=percent)
-        assert await evicted(node) == ["a"]
+        keeper._memory_and_pid_usage = lambda worker, _: Usage(worker.pod, {"c": percent}, processes=percent)
+        assert await evicted(node) == victims
         await keeper.check()
         assert keeper.pressures.now
         seen[signal] = Observation(50, 100)
         await keeper.check()
-        assert bool(keeper.pressures.now) == lingers
+        assert not keeper.pressures.now
 
 
 @pytest.mark.parametrize(("free_percent", "is_killed"), [(13, False), (9, True)])

@@ -9,7 +9,7 @@ import pytest
 from knarr.agent.node import housekeeping
 from knarr.agent.node.disk_shares import DiskShares
 from knarr.agent.node.machine import Machine
-from knarr.agent.node.pressure import NamespaceUsage, Observation, Pressures, Usage
+from knarr.agent.node.pressure import NamespaceUsage, Observation, PodDiskUsage, Pressures, Usage
 from knarr.agent.runtime import Image, RuntimeCallError
 
 from tests.support.jumping_clock import on_jumping_clock, running
@@ -24,6 +24,7 @@ class Scene:
         self.steps = Steps()
         self.machine = Machine(1, 1000, 1000, 1000, 1000, 0, 1000)
         self.free = 500
+        self.container_memory = 50
         self.pods_memory = self.pods_pids = self.scans = 0
         self.pods = []
         self.listed = []
@@ -74,7 +75,7 @@ class Scene:
         return self.steps.take()
 
     def processes(self, path):
-        return 1 if path == "pod" else self.pods_pids
+        return 50 if path == "pod" else self.pods_pids
 
     def working_set(self, _path):
         return self.pods_memory
@@ -93,10 +94,10 @@ class Scene:
 
     async def usage_by_signal(self, signals, *_):
         self.scans += 1
-        return {signals[0]: NamespaceUsage()}
+        return {signals[0]: NamespaceUsage(pods={pod.uid: PodDiskUsage("", False, 50, 0, 50) for pod in self.pods})}
 
     async def stats(self):
-        return [Fake(id="c", working_set=1)]
+        return [Fake(id="c", working_set=self.container_memory, writable=0, writable_inodes=0)]
 
     async def images(self):
         return list(self.listed)
@@ -133,7 +134,7 @@ async def test_the_limits_of_the_pods_cgroup_count_beside_the_machines(scene, se
     async with running(scene.start(**settings).run()):
         await asyncio.sleep(25)
     assert (scene.pressures.now, scene.steps) == (pressures, ["update"] * len(pressures))
-    assert scene.events == ["EvictionThresholdMet"] * 3 * len(pressures)
+    assert scene.events == ["EvictionThresholdMet", "NoPodToEvict"] * 3 * len(pressures)
 
 
 @pytest.mark.parametrize("shortage", [{"memory_available": 50}, {"pids": 950}])
@@ -148,6 +149,18 @@ async def test_memory_and_process_ids_come_before_the_disk_and_cost_one_running_
     scene.start()
     assert await scene.round() == ["update", "ask masters True", "evict first"]
     assert (await scene.round(), await scene.round(30)) == ([], ["evict second"])
+
+
+@pytest.mark.parametrize(("pids", "free"), [(950, 500), (0, 50)])
+@on_jumping_clock
+async def test_a_shortage_that_no_eviction_relieves_does_not_hide_another(scene, pids, free):
+    scene.add_pod("web")
+    scene.container_memory = 0
+    scene.machine = replace(scene.machine, memory_available=50)
+    scene.start()
+    assert await scene.round() == ["update"]
+    scene.machine, scene.free = replace(scene.machine, pids=pids), free
+    assert (await scene.round())[-1] == "evict web"
 
 
 @on_jumping_clock

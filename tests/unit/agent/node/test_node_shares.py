@@ -9,6 +9,7 @@ import threading
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from knarr.agent.node.pressure import Usage
 from knarr.agent.pods import limits
 from knarr.agent.pods.container_start import log_path
 from knarr.agent.pods.env import ConfigError, Sources, environment, service_link_fields, service_variables
@@ -173,6 +174,7 @@ async def test_a_slow_scan_of_a_pods_files_does_not_delay_eviction_for_memory(tm
     async with TestNode(tmp_path, "hollow", eviction_hard={"memory.available": "100%"}) as node:
         node.run("p", {"resources": {"limits": {"ephemeral-storage": "1Gi"}}})
         await node.until_ready("p")
+        node.agent.keeper._memory_and_pid_usage = lambda worker, _: Usage(worker.pod, {"c": 1 << 50})
         try:
             async with asyncio.timeout(60):
                 await node.agent.keeper.check()

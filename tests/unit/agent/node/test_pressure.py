@@ -36,12 +36,45 @@ def test_which_thresholds_are_met(seen: dict[str, Observation], expected: list[s
     assert pressure.signals_below_threshold(THRESHOLDS, ROOMY | seen) == expected
 
 
-def test_a_pressure_is_told_for_five_minutes() -> None:
-    told = Pressures()
-    assert told.observe([MEMORY, "nodefs.available"], 0.0) and told.now == ("DiskPressure", "MemoryPressure")
-    assert not told.observe([MEMORY], 200.0)
-    assert told.observe([], 301.0) and told.now == ("MemoryPressure",)
-    assert told.observe([], 501.0) and told.now == ()
+@pytest.mark.parametrize("signal", THRESHOLDS)
+def test_a_pressure_ends_with_its_cause_and_does_not_flap(signal: str) -> None:
+    told, capacity = Pressures(), 10_000 * MI
+    threshold = pressure.threshold_value(THRESHOLDS[signal], capacity)
+
+    def has_pressure(times_threshold: float, now: float) -> bool:
+        seen = {signal: Observation(int(threshold * times_threshold), capacity)}
+        short, not_clear = (
+            pressure.signals_below_threshold(THRESHOLDS, seen),
+            pressure.signals_not_clear(THRESHOLDS, seen),
+        )
+        told.observe(short, not_clear, now)
+        return told.now == (pressure.condition_for_signal(signal),)
+
+    assert [has_pressure(*each) for each in ((1.1, 0), (0, 10), (1.6, 20), (1.1, 30))] == [False, True, False, False]
+    assert all(has_pressure(1.1 if now % 40 else 0.9, now) for now in range(40, 410, 10))
+    assert has_pressure(1.1, 450) and not has_pressure(1.1, 460)
+
+
+@pytest.mark.parametrize(
+    ("signal", "missing", "freed", "evicted"),
+    [
+        ("nodefs.available", 142 * MI, [28 << 10, 28 << 10], []),
+        ("nodefs.available", 1, [28 << 10], []),
+        ("nodefs.available", 5000 * MI, [100 * MI], []),
+        ("nodefs.available", 5000 * MI, [28 << 10, 2000 * MI], [2000 * MI]),
+        ("imagefs.available", 300 * MI, [20 * MI] * 5, [20 * MI] * 5),
+        ("nodefs.inodesFree", 5000, [30, 4000], [4000]),
+        (MEMORY, 50 * MI, [MI] * 20, []),
+        (MEMORY, 50 * MI, [MI, 30 * MI], [30 * MI]),
+        (PIDS, 20, [3, 3, 3], []),
+        (PIDS, 20, [3, 500], [500]),
+    ],
+)
+def test_a_pod_is_evicted_only_if_that_helps(signal: str, missing: int, freed: list[int], evicted: list[int]) -> None:
+    amounts = {str(index): amount for index, amount in enumerate(freed)}
+    pods = [Usage({"metadata": {"uid": uid}}) for uid in amounts]
+    victims = pressure.worth_evicting(pods, amounts, signal, "10%", Observation(10_000 * MI - missing, 100_000 * MI))
+    assert [amounts[usage.uid] for usage in victims] == evicted
 
 
 def test_the_order_in_which_pods_go() -> None:

@@ -9,8 +9,8 @@ import socket
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from knarr.agent.node import housekeeping, runtime_status
-from knarr.agent.node.pressure import MEMORY, Observation
+from knarr.agent.node import housekeeping, pressure, runtime_status
+from knarr.agent.node.pressure import MEMORY, Observation, Usage
 from knarr.agent.runtime import RuntimeCallError, RuntimeInfo, cri
 from knarr.agent.runtime.docker.engine import Engine
 from knarr.agent.runtime.gate import CallGate
@@ -90,7 +90,8 @@ async def test_a_pod_that_is_slow_to_stop_costs_no_other_pod_for_a_while(tmp_pat
 
         monkeypatch.setattr(HollowRuntime, "stop_container", stop_late)
         monkeypatch.setattr(keeper, "_measure_signals", AsyncMock(return_value=SHORT_OF_MEMORY))
-        monkeypatch.setattr(keeper.pressures, "record_eviction", evictions := Mock())
+        monkeypatch.setattr(keeper, "_memory_and_pid_usage", lambda worker, _: Usage(worker.pod, {"c": 10}))
+        monkeypatch.setattr(pressure, "eviction_message", evictions := Mock(return_value="low"))
         for _ in range(3):
             await keeper.check()
         assert evictions.call_count == 1 and all(worker.is_running() for worker in workers)
