@@ -26,7 +26,7 @@ from knarr.cluster.hosts.join_request import (
     save_identity,
 )
 from knarr.cluster.hosts.tokens import TOKEN
-from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
+from knarr.cluster.pki.prepare import is_unused, make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import audit, dual_stack, log_config, security
 from knarr.cluster.settings.setting import flag_of
@@ -79,7 +79,7 @@ def join(
         )
     existed = exists(config.paths.data_dir)
     make_data_dir(config.paths)  # An unusable directory must fail before the cluster accepts this host.
-    was_empty = not any(config.paths.data_dir.iterdir())
+    was_empty = is_unused(config.paths)
     try:
         authority = fetch_pinned_ca(url, ca_hash)
         cluster = fetch_cluster_settings(url, authority, token, say)

@@ -33,7 +33,7 @@ from knarr.cluster.config import (
 from knarr.cluster.hosts import restored_copy, restored_directories, store_replacement
 from knarr.cluster.hosts.recovery import record_new_group
 from knarr.cluster.pki.key_file import check_key_directory
-from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
+from knarr.cluster.pki.prepare import is_unused, make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, store_settings, synced
 from knarr.cluster.settings.declarations import FOLLOWED, SECURITY
@@ -91,7 +91,7 @@ def restore_snapshot(
     paths = config.paths
     existed = exists(paths.data_dir)
     make_data_dir(paths)
-    was_empty = not any(paths.data_dir.iterdir())
+    was_empty = is_unused(paths)
     make_directory(paths.pki, 0o700)  # Create `pki` first, because it marks the data directory as knarr's.
     lock = try_lock(config)
     scratch = paths.run / "restored"

@@ -40,6 +40,8 @@ KEPT_VOLUMES = ("volumes", "volume-records")  # `knarr leave` keeps these entrie
 LOST_AND_FOUND = "lost+found"  # This folder exists if a disk is mounted as the data directory.
 # These entries are left behind if a first start, a join or a restore is interrupted. They include the temporary files
 # of atomic writes.
+#: The user may write this file before the first start.
+REGISTRIES_FILE = "registries.yaml"
 PARTIAL_START_FILES = re.compile(
     r"pki|run|store|history|replaced"
     r"|\.?(invitation|(masters|config|group)\.json|config\.copy|(agent|proxy)\.conf)(\..+)?"
@@ -54,7 +56,7 @@ def prepare(config: Config) -> None:
     paths = config.paths
     existed = exists(paths.data_dir)
     make_data_dir(paths)
-    was_empty = not any(paths.data_dir.iterdir())
+    was_empty = is_unused(paths)
     try:
         with lock_directory(paths.data_dir):
             forget_previous_address(config)
@@ -96,9 +98,16 @@ def lock_directory(directory: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
+def is_unused(paths: Paths) -> bool:
+    """Whether the data directory holds nothing but what the user has prepared."""
+    return all(path.name == REGISTRIES_FILE for path in paths.data_dir.iterdir())
+
+
 def remove_partial_cluster(paths: Paths, existed: bool) -> None:
-    """Empty the data directory, and remove it unless it `existed` before."""
+    """Remove what a failed first start has written, and the data directory too unless it `existed` before."""
     for path in paths.data_dir.iterdir() if existed else (paths.data_dir,):
+        if existed and path.name == REGISTRIES_FILE:
+            continue
         if is_dir(path):
             shutil.rmtree(path, ignore_errors=True)
         else:
@@ -132,7 +141,7 @@ def make_data_dir(paths: Paths) -> None:
 def may_hold_cluster(paths: Paths, entries: list[str]) -> bool:
     """Whether a directory with these entries is empty or knarr's. The test is strict, because `knarr reset` deletes
     everything in the directory, and many other directories have a `pki` or a `config.json` too."""
-    names = set(entries) - {LOST_AND_FOUND, *_kept_names(paths)}
+    names = set(entries) - {LOST_AND_FOUND, REGISTRIES_FILE, *_kept_names(paths)}
     if not names or saved_settings(str(paths.data_dir)) or has_only_kept_data(paths.data_dir):
         return True
     lost_its_settings = all(exists(paths.kubeconfig(role)) for role in ("agent", "proxy"))
