@@ -50,6 +50,7 @@ def serve_archive(
     path: Path,
     *,
     host: str = "127.0.0.1",
+    port: int = 0,
     certificate: Path | None = None,
     aliases: Mapping[str, str] = {},
     client_ca: Path | None = None,
@@ -99,7 +100,7 @@ def serve_archive(
         def log_message(self, *_: object) -> None:
             """Nothing is printed."""
 
-    with http.server.ThreadingHTTPServer((host, 0), Handler) as server:
+    with http.server.ThreadingHTTPServer((host, port), Handler) as server:
         if certificate is not None:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             context.load_cert_chain(certificate)

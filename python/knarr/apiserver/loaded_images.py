@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from knarr.apiserver.local import Local
@@ -24,13 +25,24 @@ class PinnedImage(NamedTuple):
     nodes: list[str]  # Empty means all nodes.
 
 
-def pin_loaded_image(local: Local, name: str, *, looks_only: bool) -> PinnedImage | None:
+def read_list(local: Local) -> Mapping[str, str]:
+    """The entries of the list of loaded images, by key."""
+    try:
+        return local.request("get", "", "v1", "configmaps", NAMESPACE, LIST).get("data") or {}
+    except NotFound:
+        return {}
+
+
+def is_listed(listed: Mapping[str, str], name: str) -> bool:
+    return short_id(full_name(name)) in listed
+
+
+def pin_loaded_image(local: Local, listed: Mapping[str, str], name: str, *, looks_only: bool) -> PinnedImage | None:
     """Pin a loaded image. Returns None if no image was loaded under this name."""
     try:
-        listed = local.request("get", "", "v1", "configmaps", NAMESPACE, LIST).get("data") or {}
         entry = json.loads(listed[short_id(full_name(name))])
         pinned = pinned_name(entry["name"], entry["digest"])
-    except NotFound, KeyError, ValueError:
+    except KeyError, ValueError:
         return None
     key = short_id(pinned)
     text = json.dumps(entry | {"name": pinned})

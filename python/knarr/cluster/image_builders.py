@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import secrets
 import shutil
 import subprocess
 import sys
@@ -17,6 +18,7 @@ from typing import NamedTuple, NoReturn
 
 from knarr.agent.daemons.docker import wait_for_engine
 from knarr.agent.errors import AgentError
+from knarr.agent.images.lazy_store import opened
 from knarr.agent.images.store import DockerStore
 from knarr.agent.runtime.docker.engine import SOCKET, Engine
 from knarr.cluster import buildah, builder_copies
@@ -47,26 +49,25 @@ def local_docker_endpoint(config: Config) -> str:
     return given
 
 
-def load_from_docker(config: Config, name: str, nodes: Sequence[str], say: Say, *, names_users: bool = True) -> None:
+def load_from_docker(
+    config: Config, name: str, nodes: Sequence[str], say: Say, *, is_for_release: bool = False
+) -> None:
     """Load an image of this machine's Docker onto the nodes. Raises Refusal."""
     require_image_store(config)
     with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
         archive = Path(scratch) / "image.tar"
         with translate_errors():
             asyncio.run(_export_image(local_docker_endpoint(config), name, archive))
-        load(config, str(archive), nodes, say, names_users=names_users)
+        load(config, str(archive), nodes, say, is_for_release=is_for_release)
 
 
 async def _export_image(endpoint: str, name: str, archive: Path) -> None:
     await wait_for_engine(endpoint, DOCKER_SECONDS)
-    store = DockerStore(Engine(endpoint))
-    try:
+    async with opened(lambda: DockerStore(Engine(endpoint))) as store:
         await store.image_id(name)  # This raises a clear error if the image does not exist.
         with await asyncio.to_thread(archive.open, "wb") as file:
             async for piece in store.export(name):
                 await asyncio.to_thread(file.write, piece)
-    finally:
-        await store.close()
 
 
 class Recipe(NamedTuple):
@@ -116,27 +117,46 @@ def build(config: Config, recipe: Recipe, name: str, nodes: Sequence[str], say: 
 
 
 def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str:
-    """Build an image, tag it with its id, and put it on all nodes. Returns the tagged name. Raises Refusal.
+    """Build an image, tag it with its id, and load it. Returns the tagged name. Raises Refusal.
 
     The builder's cache gives the same id as long as the Dockerfile's inputs are unchanged.
     """
     if not is_reference(name):
         raise Refusal(f"{name!r} is not a name for an image", "write a lowercase name, such as web")
     builder = _find_builder(config)
-    with tempfile.TemporaryDirectory() as scratch:
-        id_file = Path(scratch) / "id"
-        arguments = recipe.command_line()
-        arguments.insert(1, f"--iidfile={id_file}")
-        if builder == BUILDAH:
+    repository = repository_of(name)
+    if builder == BUILDAH:
+        with tempfile.TemporaryDirectory() as scratch:
+            id_file = Path(scratch) / "id"
+            arguments = recipe.command_line()
+            arguments.insert(1, f"--iidfile={id_file}")
             _build_repeatably_with_buildah(buildah.prepare(arguments, Path(scratch)), say)
-        else:
-            _run_builder(*builder, "build", *arguments)
-        image_id = id_file.read_text().strip().removeprefix("sha256:")
-    tagged = f"{repository_of(name)}:{image_id[:TAG_LENGTH]}"
-    _run_builder(*builder, "tag", image_id, tagged)
+            tagged = _tag_with_id(builder, id_file.read_text(), repository)
+    else:
+        # Find the image by a name. Before 0.36, buildx's --iidfile has an id that the containerd image store lacks.
+        temporary = f"knarr.invalid/build:{secrets.token_hex(8)}"
+        _run_builder(*builder, "build", "--tag", temporary, *recipe.command_line())
+        try:
+            with translate_errors():
+                image_id = asyncio.run(_docker_image_id(local_docker_endpoint(config), temporary))
+            tagged = _tag_with_id(builder, image_id, repository)
+        finally:
+            _run_builder(*builder, "rmi", temporary)
     if not any(each.entry.name == tagged and each.there >= each.wanted for each in list_images(config)):
-        _load_built(config, builder, tagged, (), say, names_users=False)
+        _load_built(config, builder, tagged, (), say, is_for_release=True)
     return tagged.removeprefix("docker.io/library/")
+
+
+def _tag_with_id(builder: tuple[str, ...], image_id: str, repository: str) -> str:
+    digits = image_id.strip().removeprefix("sha256:")
+    tagged = f"{repository}:{digits[:TAG_LENGTH]}"
+    _run_builder(*builder, "tag", digits, tagged)
+    return tagged
+
+
+async def _docker_image_id(endpoint: str, name: str) -> str:
+    async with opened(lambda: DockerStore(Engine(endpoint))) as store:
+        return await store.image_id(name)
 
 
 def builder_images(config: Config) -> dict[str, set[str]]:
@@ -191,7 +211,7 @@ def _find_builder(config: Config) -> tuple[str, ...]:
 
 
 def _load_built(
-    config: Config, builder: tuple[str, ...], name: str, nodes: Sequence[str], say: Say, *, names_users: bool = True
+    config: Config, builder: tuple[str, ...], name: str, nodes: Sequence[str], say: Say, *, is_for_release: bool = False
 ) -> None:
     # If Docker is both the builder and the node's runtime, its copy is the node's own image, so it is not recorded.
     if builder == BUILDAH or config.docker_endpoint is None:
@@ -200,9 +220,9 @@ def _load_built(
         with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
             archive = Path(scratch) / "image.tar"
             _run_builder("buildah", "push", name, f"docker-archive:{archive}:{name}")
-            load(config, str(archive), nodes, say, names_users=names_users)
+            load(config, str(archive), nodes, say, is_for_release=is_for_release)
     else:
-        load_from_docker(config, name, nodes, say, names_users=names_users)
+        load_from_docker(config, name, nodes, say, is_for_release=is_for_release)
     builder_copies.remove_old(config, say)
 
 

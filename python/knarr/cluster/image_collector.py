@@ -10,7 +10,7 @@ import logging
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from knarr.agent.images.sync import Entry
+from knarr.agent.images.image_list import Entry
 from knarr.agent.node.image_status import reports_image
 from knarr.client import Conflict, HttpClient, NotFound
 from knarr.client.events import Event, Recorder

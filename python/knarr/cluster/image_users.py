@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import json
-import shlex
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Final
 
-from knarr.agent.images.sync import Entry
+from knarr.agent.images.image_list import Entry
 from knarr.client import ApiError, HttpClient
 from knarr.client.pages import list_objects
 from knarr.client.protocol import Object, Resource
@@ -25,12 +23,7 @@ _WARNINGS_MAX: Final = 10
 
 async def warnings(client: HttpClient, loaded: Mapping[Entry, str]) -> list[str]:
     """The warnings about newly loaded images. loaded: each new image with its id in the runtime."""
-    found = [
-        f"warning: pods pull {_short(entry.name)} from a registry instead, because the tag latest makes their"
-        " imagePullPolicy Always\n  fix: use a tag such as :1, or set imagePullPolicy: IfNotPresent"
-        for entry in loaded
-        if entry.name.endswith(":latest")
-    ]
+    found: list[str] = []
     try:
         for resource in _USERS:
             labels = _WITHOUT_WORKLOAD if resource == PODS else ""
@@ -52,39 +45,28 @@ class _User:
         self._title = f"{resource.kind} {self._namespace}/{name}"
         self._target = f"{resource.kind.lower()}/{name} -n {self._namespace}"
 
-    def _containers(self) -> Iterator[tuple[str, Object]]:
-        """Each container, with its JSON pointer."""
-        spec, path = self._item, POD_SPEC_PATHS[self._resource.kind]
-        for field in path:
+    def _containers(self) -> Iterator[Object]:
+        spec = self._item
+        for field in POD_SPEC_PATHS[self._resource.kind]:
             spec = spec[field]
         for field in ("initContainers", "containers") if is_active(self._item) else ():
-            for index, container in enumerate(spec.get(field) or ()):
-                yield "/".join(("", *path, field, str(index))), container
+            yield from spec.get(field) or ()
 
-    def _warning(self, problem: str, fix: str, fix_for_pod: str = "") -> str:
-        return (
-            f"warning: {self._title} {problem}\n  fix: {fix_for_pod if self._resource == PODS and fix_for_pod else fix}"
-        )
+    def _warning(self, problem: str, fix: str) -> str:
+        return f"warning: {self._title} {problem}\n  fix: {fix}"
 
     async def warnings(self, client: HttpClient, loaded: Mapping[Entry, str]) -> AsyncIterator[str]:
-        for pointer, container in self._containers():
+        for container in self._containers():
             used = full_name(container.get("image") or "")
             related = [each for each in loaded if repository_of(each.name) == repository_of(used)]
             if not related or not used.isprintable():
                 continue
             entry = next((each for each in related if each.name == used), related[0])
             name = _short(entry.name)
-            if always_pulls := container.get("imagePullPolicy") == "Always":
-                patch = json.dumps([{"op": "add", "path": f"{pointer}/imagePullPolicy", "value": "IfNotPresent"}])
-                yield self._warning(
-                    f"has imagePullPolicy Always, so it asks a registry instead of using the loaded {name}",
-                    f"knarr patch {self._target} --type json -p {shlex.quote(patch)}",
-                    "create the pod again with imagePullPolicy: IfNotPresent",
-                )
             if used != entry.name:
                 update = f"knarr set image {self._target} {container['name']}={name}"
                 yield f"{self._title} uses {_short(used)}; to update it: {update}"
-            elif not always_pulls:
+            else:
                 async for each in self._pod_warnings(client, container["name"], entry, loaded[entry]):
                     yield each
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 import sys
 import tempfile
 import time
@@ -18,9 +17,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from knarr.agent import AgentError, node_config
+from knarr.agent.images.image_list import Entry, entries
 from knarr.agent.images.store import store_of
-from knarr.agent.images.sync import LIST, LOADED_PREFIX, NAMESPACE, Entry, entries
-from knarr.agent.images.sync_status import Transfer, transfers_of
+from knarr.agent.images.sync_status import LASTING_SECONDS, Transfer, transfers_of
 from knarr.agent.node.image_status import reports_image
 from knarr.client import AlreadyExists, ApiError, Conflict, HttpClient, NotFound, load_kubeconfig
 from knarr.client.errors import ConnectionFailed
@@ -30,9 +29,11 @@ from knarr.cluster import image_users, unused_images
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
-from knarr.containerd import full_name
+from knarr.containerd import ArchiveError, full_name
+from knarr.containerd.archive import spool
+from knarr.conventions.loaded_images import LIST, LOADED_PREFIX, NAMESPACE
 from knarr.kits.deadline import Deadline
-from knarr.kits.objects import is_ready
+from knarr.kits.objects import at, is_ready, name_of
 from knarr.kits.system.presence import exists
 from knarr.kits.text.image_references import is_reference
 from knarr.kits.text.wording import format_names
@@ -55,19 +56,19 @@ class Image(NamedTuple):
     wanted: int  # How many nodes should have the image.
 
 
-def load(config: Config, source: str, nodes: Sequence[str], say: Say, *, names_users: bool = True) -> None:
+def load(config: Config, source: str, nodes: Sequence[str], say: Say, *, is_for_release: bool = False) -> None:
     """Load the images of an archive (`-`: standard input) onto all nodes, or onto the given nodes.
 
-    Returns once all Ready nodes have the images. Raises Refusal.
-    names_users: whether to warn about the workloads that will not get the new images.
+    Returns once all nodes that take new pods have the images, and warns about the workloads that will not get them.
+    is_for_release: do neither, because a release follows, which waits for the nodes of its own pods. Raises Refusal.
     """
     require_image_store(config)
     with translate_errors(), open_archive(config, source) as archive:
-        asyncio.run(_load(config, archive, archive.stat().st_size, nodes, say, names_users))
+        asyncio.run(_load(config, archive, archive.stat().st_size, nodes, say, is_for_release))
 
 
 async def _load(
-    config: Config, archive: Path, size: int, nodes: Sequence[str], say: Say, names_users: bool = True
+    config: Config, archive: Path, size: int, nodes: Sequence[str], say: Say, is_for_release: bool = False
 ) -> None:
     # Check the node names first, because loading overwrites this node's copy of an image, which may be the only copy.
     async with admin_client(config) as client:
@@ -81,8 +82,8 @@ async def _load(
     finally:
         await store.close()
     if tagged:
-        await distribute(config, list(ids), say)
-    if tagged and names_users:
+        await distribute(config, list(ids), say, waits=not is_for_release)
+    if tagged and not is_for_release:
         async with admin_client(config) as client:
             for warning in await image_users.warnings(client, ids):
                 say(warning)
@@ -91,15 +92,17 @@ async def _load(
         raise Refusal(f"{others} was loaded on this node only: other nodes fetch images by a valid tag", hint)
 
 
-async def distribute(config: Config, new_entries: list[Entry], say: Say) -> None:
+async def distribute(config: Config, new_entries: list[Entry], say: Say, *, waits: bool = True) -> None:
     """Add images to the list and wait for the nodes."""
     async with admin_client(config) as client:
         await patch_image_list(client, {entry.key: entry.text() for entry in new_entries})
-        for entry in new_entries:
-            not_ready = await wait_for_nodes(entry, lambda: fetch_nodes(client), say)
+        for entry in new_entries if waits else ():
+            skipped = await wait_for_nodes(entry, lambda: fetch_nodes(client), say)
             say(f"{entry.name} is on {'its nodes' if entry.nodes else 'all nodes'}")
-            if not_ready:
+            if not_ready := [name_of(node) for node in skipped if not is_ready(node)]:
                 say(f"{', '.join(not_ready)} will fetch it once Ready")
+            if cordoned := [name_of(node) for node in skipped if is_ready(node)]:
+                say(f"not waiting for the cordoned {', '.join(cordoned)}")
         await _remove_excess(client, say)
 
 
@@ -118,8 +121,8 @@ async def _remove_excess(client: HttpClient, say: Say) -> None:
         say(f"warning: over {ENTRIES_MAX} images stay loaded, and loads fail once their list is full; {cure}")
 
 
-async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequence[Any]]], say: Say) -> list[str]:
-    """Wait until all Ready nodes have the image. Returns the nodes that are not Ready and lack the image.
+async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequence[Any]]], say: Say) -> list[Any]:
+    """Wait until all nodes that take new pods have the image. Returns the other nodes that lack the image.
 
     Raises Refusal when all nodes have stopped making progress. The message gives each node's reason.
     """
@@ -129,15 +132,17 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
     longest: dict[tuple[str, str], int] = {}
     while True:
         nodes = await list_nodes()
-        waiting, not_ready = nodes_without_image(entry, nodes)
+        lacking = [node for node in nodes if _lacks_image(node, entry)]
+        waiting = [name_of(node) for node in lacking if is_ready(node) and not at(node, "spec", "unschedulable")]
         if not waiting:
-            return not_ready
+            return lacking
         transfers = {node["metadata"]["name"]: transfers_of(node) for node in nodes}
         for name in waiting:
             for image, transfer in transfers[name].items():
                 longest[name, image] = max(longest.get((name, image), 0), transfer.seconds)
         deadline.progress((sum(has_image(node, entry) for node in nodes), sum(longest.values())))
         states = {name: transfers[name].get(entry.name, Transfer()) for name in waiting}
+        deadline.seconds = LASTING_SECONDS if all(each.error for each in states.values()) else STALL_SECONDS
         if deadline.expired():
             reasons = ", ".join(f"{name} ({each.error or 'it reports no progress'})" for name, each in states.items())
             hint = "the nodes keep trying; see `knarr image list`, and agent.log on these nodes"
@@ -148,13 +153,8 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
         await asyncio.sleep(min(POLL_SECONDS * max(1, len(nodes) / NODES_PER_POLL), POLL_SECONDS_MAX))
 
 
-def nodes_without_image(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[str]]:
-    """The names of the nodes that lack the image: first the Ready ones, then the others."""
-    waiting: tuple[list[str], list[str]] = ([], [])
-    for node in nodes:
-        if entry.is_for(node["metadata"]["name"]) and has_real_runtime(node) and not has_image(node, entry):
-            waiting[0 if is_ready(node) else 1].append(node["metadata"]["name"])
-    return waiting
+def _lacks_image(node: Any, entry: Entry) -> bool:
+    return entry.is_for(name_of(node)) and has_real_runtime(node) and not has_image(node, entry)
 
 
 def list_images(config: Config) -> list[Image]:
@@ -182,7 +182,7 @@ def remove(config: Config, names: Sequence[str], say: Say) -> None:
                 if name not in known and full_name(name) not in known:
                     raise Refusal(f"image {name} was not loaded", "`knarr image list` shows them")
             chosen = {known[name if name in known else full_name(name)] for name in names}
-            users = await unused_images.users_of(client, chosen)
+            users = await unused_images.users_of(client, chosen, say)
             await patch_image_list(client, {entry.key: None for entry in chosen})
         for entry, (first, *others) in users.items():
             more = f" and {len(others)} more" if others else ""
@@ -260,8 +260,7 @@ def open_archive(config: Config, source: str) -> Iterator[Path]:
         yield Path(source)
         return
     with tempfile.NamedTemporaryFile(dir=config.data_dir, prefix="image-") as file:
-        shutil.copyfileobj(sys.stdin.buffer, file)
-        file.flush()
+        spool(sys.stdin.buffer, file, config.paths.data_dir)
         yield Path(file.name)
 
 
@@ -272,6 +271,8 @@ def translate_errors() -> Iterator[None]:
         yield
     except AgentError as error:
         raise Refusal(error.message, error.hint) from None
+    except ArchiveError as error:
+        raise Refusal(str(error), error.hint) from None
     except OSError as error:
         raise Refusal(
             f"{error.filename or 'the archive'}: {error.strerror}", "name a file, or - for standard input"

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from knarr.agent.images.sync import LIST, LOADED_PREFIX, NAMESPACE, Entry, entries, load_times
+from knarr.agent.images.image_list import Entry, entries, load_times
 from knarr.client import ApiError, HttpClient, NotFound, resources
 from knarr.client.pages import list_objects
 from knarr.client.protocol import Object, Resource
 from knarr.client.workload_resources import workload_resources
 from knarr.cluster.image_users import repository_of
 from knarr.cluster.ingress.settings import IMAGE as INGRESS_IMAGE
+from knarr.cluster.waiting import Say
 from knarr.containerd import full_name
-from knarr.conventions.loaded_images import pinned_name
+from knarr.conventions.loaded_images import LIST, LOADED_PREFIX, NAMESPACE, pinned_name
 from knarr.kits.objects import at, name_of, namespace_of
 
 # Pods come first, because listing them is slow. That way the templates are still fresh when the images are removed.
@@ -60,7 +60,7 @@ async def find(client: HttpClient) -> UnusedImages:
     return classify(image_list, named)
 
 
-async def users_of(client: HttpClient, images: Collection[Entry]) -> dict[Entry, list[str]]:
+async def users_of(client: HttpClient, images: Collection[Entry], say: Say) -> dict[Entry, list[str]]:
     """For each image that is in use, the kind and name of each user; workloads come first. Raises ApiError."""
     users: dict[Entry, list[str]] = {}
 
@@ -72,8 +72,10 @@ async def users_of(client: HttpClient, images: Collection[Entry]) -> dict[Entry,
                     users.setdefault(entry, []).append(title)
 
     for resource in await _custom_resources(client):
-        with suppress(ApiError):  # A broken conversion webhook must not prevent a removal by name.
+        try:
             await add_users(resource)
+        except ApiError as error:  # The users only lead to warnings, so a broken webhook must not prevent a removal.
+            say(f"warning: cannot tell whether a {resource.kind} names the image: {error.message}")
     for resource in _WORKLOADS:
         await add_users(resource)
     return {entry: titles[::-1] for entry, titles in users.items()}

@@ -141,12 +141,23 @@ def _refuse_loss(http: HttpClient, move: Move, pods: Sequence[Object]) -> None:
         return
     for pod in pods:
         kept = {*_mounted_paths(pod), *(move.claims if pod is move.pod else ())}
-        if earlier is not None and all(path in kept or is_scratch_path(path) for path in earlier):
+        at_risk = earlier if earlier is not None else _declared_volumes(move.component.workload) or ()
+        is_safe = all(path in kept or is_scratch_path(path) for path in at_risk)
+        if earlier is not None and is_safe:
             continue
         try:
             facts = finish(fetch_facts(http, pod["spec"]["nodeName"], namespace_of(pod))).get(uid_of(pod))
-        except ApiError:  # The node is down, so its data could not be moved anyway.
-            continue
+            why = "it does not know the pod"
+        except ApiError as error:
+            facts, why = None, error.message
+        # If the pod is not ready, its node may be down, and its files could not be moved anyway.
+        if facts is None and is_ready(pod) and not is_safe:
+            raise Refusal(
+                f"{move.component.title} may have data in its image's VOLUME, which is in no volume."
+                f" Node {pod['spec']['nodeName']} does not tell: {why}",
+                "nothing was changed. Run the command again once the node responds."
+                f" To delete those files for good instead, first run `{_stop_command(move)}`",
+            )
         for trouble in facts.troubles if facts else ():
             if trouble.state == "data-in-image-volume" and trouble.path not in kept:
                 source = f"{name_of(pod)}:{trouble.path}"

@@ -23,9 +23,11 @@ from knarr.compose.image_records import RECORD, KnownImage, recorded_image
 from knarr.compose.stored import WORKLOADS, Stored, service_of
 from knarr.compose.waiting import Show
 from knarr.kits.objects import Object, is_active
-from knarr.releasing.images import AT_ONCE, PULL_HINT, ImageFinder, NodeImage, Waiting
+from knarr.kits.text.wording import format_names
+from knarr.releasing.images import AT_ONCE, ImageFinder, NodeImage, Waiting
 
 _UNREAD: Final = "If the image has a VOLUME, only what `volumes` lists is kept. Its HEALTHCHECK does not run"
+_REPIN_HINT: Final = "if the registry has dropped that digest, `knarr compose up --pull always` takes the tag's image"
 
 
 class _Choice(NamedTuple):
@@ -39,6 +41,7 @@ class Images:
 
     components: all components of the project, because a service may name the image that another one builds.
     real: a client of the real cluster, to reach the nodes if `stored` is a plan's copy.
+    unread: a clause for each new image whose configuration `prepare` could not read.
     """
 
     def __init__(
@@ -55,6 +58,7 @@ class Images:
         self._warn = warn
         self._http = real or stored.client
         self._built = {each.container["image"] for each in components if each.build}
+        self.unread: list[str] = []
         self.read_cluster()
 
     def read_cluster(self) -> None:
@@ -71,11 +75,15 @@ class Images:
         """
         choices = self._choose_all(pull, seconds, titles, looks_only=False)
         self._refuse_failures(choices, "nothing was changed")
-        for choice in choices:
-            doubts = choice.image.doubts
-            if choice.known.config is None:
+        self.unread = []
+        for component, known, image in choices:
+            doubts = image.doubts
+            is_new = known.reference != self._recorded(component).reference
+            if known.config is None or (is_new and image.config is None):
                 why = doubts.pop(0) if doubts else "no node that may run it can read its image"
-                self._warn(f"{choice.component.title}: {why}. {_UNREAD}")
+                self._warn(f"{component.title}: {why}. {_UNREAD}")
+                if is_new:
+                    self.unread.append(f"whether the image of {component.title} has a VOLUME")
             for text in doubts:
                 self._warn(text)
         return {each.component.title: each.known for each in choices}
@@ -92,7 +100,7 @@ class Images:
                 self._warn(image.doubts[0])
             elif image.config is None and known.name != self._recorded(component).name:
                 self._warn(f"{component.title}: `up` reads its new image, and may find a VOLUME or HEALTHCHECK there")
-            elif self._policy(component, pull) == "Always" and not image.is_loaded:
+            elif self._policy(component, pull) == "Always" and not image.is_listed:
                 self._warn(f"{component.title}: `up` pulls {known.name}, and replaces the service if that is newer")
         return {each.component.title: each.known for each in choices}
 
@@ -121,11 +129,9 @@ class Images:
         failed = [each for each in choices if each.image.failure]
         if not failed:
             return
-        hint = PULL_HINT
-        if all(report.state != "failed" for each in failed for report in each.image.reports):
-            hint = "load the image with `knarr image load`, or allow the pull and give it time"
+        hints = dict.fromkeys(map(_hint_for, failed))
         problems = (f"{each.component.title}: {each.image.failure}" for each in failed)
-        raise Refusal("\n  ".join(problems), "; ".join(filter(None, (outcome, hint))))
+        raise Refusal("\n  ".join(problems), "; ".join(filter(None, (outcome, *hints))))
 
     def _choose_all(
         self, pull: str | None, seconds: float, titles: Collection[str] | None, *, looks_only: bool
@@ -153,7 +159,11 @@ class Images:
             return _Choice(component, KnownImage(name, name, recorded.config), NodeImage(name))
         pods = [each for each in self._pods if service_of(each) == component.name]
         workload = component.workload | {"metadata": {"name": component.name, "namespace": self._stored.namespace}}
-        waiting = replace(waiting, on_pull=lambda _: self._show(component.title, "pulling"))
+        waiting = replace(
+            waiting,
+            on_pull=lambda _: self._show(component.title, "pulling"),
+            on_copy=lambda _, nodes: self._show(component.title, f"copying its image to {format_names(nodes)}"),
+        )
         finder = ImageFinder(self._http, workload, waiting=waiting, pods=pods)
         is_fixed = name in self._built or "@" in name
 
@@ -164,9 +174,16 @@ class Images:
 
         policy = self._policy(component, pull)
         is_pinned = recorded.name == name != recorded.reference
-        kept = recorded.reference if is_pinned else self._running_reference(component, pods)
+        kept = recorded.reference if is_pinned else ""
+        if recorded.name != name:
+            kept = self._running_reference(component, pods)
         reference = kept if kept and (policy != "Always" or looks_only) else name
         image = find(reference, policy)
+        # Release 0.6 pinned images that were built in a node's Docker, which forgets the digest at the next build.
+        if image.failure and "@" in reference and not is_fixed:
+            local = find(name, "Never")
+            if local.found and not any(each.digest for each in local.found):
+                reference, image = name, local
         if image.is_loaded:
             reference = image.name
         elif not is_fixed and reference == name and image.digest:
@@ -208,6 +225,12 @@ class Images:
         if running["imagePullPolicy"] == "Always":
             earlier.container["imagePullPolicy"] = "Always"
         return earlier
+
+
+def _hint_for(choice: _Choice) -> str:
+    is_pinned = "@" in choice.image.name and "@" not in choice.known.name
+    has_failed = any(each.state == "failed" for each in choice.image.reports)
+    return _REPIN_HINT if is_pinned and has_failed else choice.image.hint
 
 
 def _choose_common_image(image: NodeImage, find: Callable[[str, str], NodeImage], name: str, policy: str) -> NodeImage:

@@ -20,6 +20,7 @@ import tempfile
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
 from compression import zstd
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, NamedTuple
@@ -37,6 +38,11 @@ MANIFESTS = ("application/vnd.oci.image.manifest.v1+json", MANIFEST)
 INDEXES = ("application/vnd.oci.image.index.v1+json", f"{DOCKER}distribution.manifest.list.v2+json")
 DOCUMENT_BYTES_MAX = 8 << 20
 """The size limit of a manifest or configuration, the same as containerd's."""
+FILES_MAX = 100_000
+SCRATCH_DIR = Path("/var/tmp")
+"""Where a compressed archive is unpacked by default. /tmp is often in memory."""
+RESERVE_PERCENT = 12
+"""What unpacking leaves free on a disk. By default, a node evicts pods when less than 10 % are free."""
 GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
 ARCHITECTURES = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
 """The image architectures that each machine type can run, the native architecture first."""
@@ -110,9 +116,9 @@ class Archive:
     def document(self, descriptor: Mapping[str, Any]) -> Any:
         """Read, verify and parse a manifest, index or configuration. Raises ArchiveError."""
         part = self.blobs.get(descriptor["digest"])
-        if part is None or part.size > DOCUMENT_BYTES_MAX:
+        if part is None:
             raise self._damage_error(f"{descriptor['digest']} is missing")
-        data = self.read(part)
+        data = self._read_document(part, descriptor["digest"])
         if digest_of(data) != descriptor["digest"]:
             raise self._damage_error(f"{descriptor['digest']} has other contents")
         return json.loads(data)
@@ -133,8 +139,8 @@ class Archive:
         parts = (self.blobs[layer["digest"]] for layer in image.layers)
         return self._resolve_image(image.name, self._new_manifest(self.blobs[image.config["digest"]], parts))
 
-    def read_metadata(self) -> None:
-        """Read everything but the layers. Raises ArchiveError."""
+    def read_metadata(self, own_name: str = "") -> None:
+        """Read everything but the layers. own_name: replaces the names in an OCI layout. Raises ArchiveError."""
         self._tar_members = self._index_tar_members()
         self.blobs = {
             ":".join(name.split("/")[1:]): part for name, part in self._tar_members.items() if name.startswith("blobs/")
@@ -143,7 +149,7 @@ class Archive:
         if index is None and saved is None:
             raise ArchiveError(f"{self._where} is not an image archive", SAVE_HINT)
         for entry in (index or {}).get("manifests", []):
-            if name := annotated_image_name(entry.get("annotations") or {}):
+            if name := own_name or annotated_image_name(entry.get("annotations") or {}):
                 self.images.append(self._resolve_image(full_name(name), entry))
         for entry in saved or [] if not self.images else []:
             target = self._convert_docker_image(entry) if entry.get("RepoTags") else {}
@@ -158,7 +164,9 @@ class Archive:
 
         found, links = dict[str, BlobLocation](), dict[str, str]()
         with tarfile.open(fileobj=self._file, mode="r:") as tar:
-            for member in tar:
+            for count, member in enumerate(tar):
+                if count == FILES_MAX:
+                    raise ArchiveError(f"{self._where} has over {FILES_MAX:,} files", SAVE_HINT)
                 name = posixpath.normpath(member.name)
                 if member.isfile():
                     found[name] = BlobLocation(member.size, member.offset_data)
@@ -170,7 +178,12 @@ class Archive:
 
     def _read_json(self, name: str) -> Any:
         part = self._tar_members.get(name)
-        return json.loads(self.read(part)) if part is not None and part.size <= DOCUMENT_BYTES_MAX else None
+        return None if part is None else json.loads(self._read_document(part, name))
+
+    def _read_document(self, part: BlobLocation, title: str) -> bytes:
+        if part.size > DOCUMENT_BYTES_MAX:
+            raise self._damage_error(f"{title} is too large; the limit is {DOCUMENT_BYTES_MAX >> 20} MiB")
+        return self.read(part)
 
     def _resolve_image(self, name: str, target: Descriptor) -> ArchivedImage:
         documents = self._select_platform(name, target)
@@ -204,9 +217,7 @@ class Archive:
         return self._new_manifest(self._locate_file(saved["Config"]), map(self._locate_file, saved["Layers"]))
 
     def _new_manifest(self, config: BlobLocation, layers: Iterable[BlobLocation]) -> Descriptor:
-        if config.size > DOCUMENT_BYTES_MAX:
-            raise self._damage_error("an image's configuration is too large")
-        data = self.read(config)
+        data = self._read_document(config, "an image's configuration")
         diff_ids = json.loads(data)["rootfs"]["diff_ids"]
         manifest = {
             "schemaVersion": 2,
@@ -260,8 +271,11 @@ def _open_zstd(file: IO[bytes]) -> zstd.ZstdFile:
 _DECOMPRESSORS: dict[bytes, Any] = {GZIP: gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open, ZSTD: _open_zstd}
 
 
-def read(path: Path, *, decompress: bool = True) -> Archive:
-    """Open an image archive and read its metadata. Raises ArchiveError, or OSError if the file is unreadable."""
+def read(path: Path, *, decompress: bool = True, scratch_dir: Path = SCRATCH_DIR, name: str = "") -> Archive:
+    """Open an image archive and read its metadata. Raises ArchiveError, or OSError if the file is unreadable.
+
+    scratch_dir: where a compressed archive is unpacked. name: replaces the names in an OCI layout.
+    """
     import tarfile  # Imported late, because an idle agent does not need it.
 
     file: IO[bytes] = open(path, "rb")  # noqa: SIM115  (the Archive closes the file)
@@ -271,32 +285,49 @@ def read(path: Path, *, decompress: bool = True) -> Archive:
             if start.startswith(magic):
                 if not decompress:
                     raise ArchiveError(f"{path} is compressed", "unpack it")
-                file = _decompress(file, opened)
+                file = _decompress(file, opened, scratch_dir)
         archive = Archive(file, str(path))
-        archive.read_metadata()
+        archive.read_metadata(name)
     except (tarfile.TarError, EOFError, ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
         file.close()
         raise ArchiveError(f"{path} is not an image archive: {error or 'it is empty'}", SAVE_HINT) from None
+    except MemoryError:  # A header of the tar or of its compression can ask for any amount.
+        file.close()
+        raise ArchiveError(f"{path} needs too much memory to be read", SAVE_HINT) from None
     except BaseException:
         file.close()
         raise
     return archive
 
 
-def _decompress(file: IO[bytes], opened: Any) -> IO[bytes]:
+def _decompress(file: IO[bytes], opened: Any, directory: Path) -> IO[bytes]:
     """Decompress into a temporary file, because blobs are read at their offsets."""
-    unpacked = tempfile.TemporaryFile()  # noqa: SIM115  (the Archive closes the file)
-    try:
-        with file, opened(file) as stream:
-            shutil.copyfileobj(stream, unpacked, 1 << 20)
-    except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
-        unpacked.close()
-        # An errno means a real I/O error. gzip and bz2 report bad data as an OSError without an errno.
-        if isinstance(error, OSError) and error.errno:
-            raise
-        raise ArchiveError(f"{file.name} is damaged: {error}", "create it again") from None
-    unpacked.seek(0)  # also flushes the write buffer
+    with ExitStack() as on_error:
+        unpacked = on_error.enter_context(tempfile.TemporaryFile(dir=directory))
+        try:
+            with file, opened(file) as stream:
+                spool(stream, unpacked, directory)
+        except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
+            # An errno means a real I/O error. gzip and bz2 report bad data as an OSError without an errno.
+            if isinstance(error, OSError) and error.errno:
+                raise
+            raise ArchiveError(f"{file.name} is damaged: {error}", "create it again") from None
+        on_error.pop_all()
     return unpacked
+
+
+def spool(stream: IO[bytes], target: IO[bytes], directory: Path) -> None:
+    """Copy an archive into a file in `directory`, and rewind that file. Raises ArchiveError before the disk gets so
+    full that other programs suffer, and OSError."""
+    disk = shutil.disk_usage(directory)
+    # On a disk that is already this full, a small archive must still load.
+    reserve = min(disk.total * RESERVE_PERCENT // 100, disk.free * 9 // 10)
+    while piece := stream.read(1 << 20):
+        if shutil.disk_usage(directory).free - len(piece) < reserve:
+            message = f"{directory} has no room for the archive, which is larger than {target.tell() >> 20} MiB"
+            raise ArchiveError(message, "free some space there, or name an uncompressed file")
+        target.write(piece)
+    target.seek(0)  # also flushes the write buffer
 
 
 def annotated_image_name(annotations: Mapping[str, str]) -> str:

@@ -10,6 +10,7 @@ from typing import Any
 from knarr._arguments import check_flag, check_mapping, check_text, read_list
 
 from . import images
+from .archive import SCRATCH_DIR
 from .connection import Connection
 from .containers import Container, check_env, create
 from .images import Image
@@ -25,13 +26,20 @@ class Client(Connection):
 
     # Images
 
-    async def load(self, archive: Path | str, progress: Callable[[int], None] = lambda _count: None) -> list[Image]:
+    async def load(
+        self,
+        archive: Path | str,
+        progress: Callable[[int], None] = lambda _count: None,
+        *,
+        scratch_dir: Path | str = SCRATCH_DIR,
+    ) -> list[Image]:
         """Load and unpack the images of an archive from `docker save`, or of a tar with an OCI image layout.
 
-        progress: called with the number of bytes sent so far. Raises ArchiveError if the file is no such archive or has
-        images for other processors. After an error, nothing of the archive remains.
+        progress: called with the number of bytes sent so far. scratch_dir: where a compressed archive is unpacked.
+        Raises ArchiveError if the file is no such archive or has images for other processors.
+        After an error, nothing of the archive remains.
         """
-        return await images.load(self, Path(archive), progress)
+        return await images.load(self, Path(archive), progress, Path(scratch_dir))
 
     def export(self, name: str) -> AsyncIterator[bytes]:
         """Stream an image as an archive that `load` and `docker load` can read. Raises NotFound."""

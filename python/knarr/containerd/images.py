@@ -53,9 +53,9 @@ def chain_ids(diff_ids: Sequence[str]) -> list[str]:
     return chain
 
 
-async def load(client: Connection, path: Path, progress: Callable[[int], None]) -> list[Image]:
+async def load(client: Connection, path: Path, progress: Callable[[int], None], scratch_dir: Path) -> list[Image]:
     """See Client.load."""
-    archive = await asyncio.to_thread(read, path)
+    archive = await asyncio.to_thread(read, path, scratch_dir=scratch_dir)
     with archive:
         async with client.lease():
             uploader = _BlobUploader(client, archive, progress)

@@ -1,4 +1,4 @@
-"""Where the cluster lists the images that were loaded instead of pulled; agent/images/sync.py describes the list."""
+"""Where the cluster lists the images that were loaded instead of pulled; agent/images/image_list.py has the format."""
 
 from __future__ import annotations
 
@@ -7,6 +7,9 @@ from typing import Final
 NAMESPACE: Final = "kube-system"
 LIST: Final = "knarr-images"
 LOADED_PREFIX: Final = "loaded.knarr.dev/"
+#: The reasons of a container that waits for a loaded image: it is on its way, or it is not expected to come.
+COPY_PENDING: Final = "ImageCopyPending"
+COPY_FAILED: Final = "ErrImageCopy"
 _DIGITS: Final = 12
 _TAG_LENGTH_MAX: Final = 128
 

@@ -26,6 +26,7 @@ _BAD: Final = (
     *("NotReady", RUNNING_NOT_READY, "Unhealthy", "Lost", "Invalid", "FailureTarget"),
     # images
     *("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "ImageInspectError"),
+    "ErrImageCopy",
     *("RegistryUnavailable", "SignatureValidationFailed"),
     # containers
     *("CreateContainerConfigError", "CreateContainerError", "RunContainerError", "StartError", "ContainerCannotRun"),

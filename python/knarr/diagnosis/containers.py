@@ -15,6 +15,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import SECRETS
 from knarr.codec import json_dumps
 from knarr.conventions.faults import MAY_BE_BOOTING, Severity
+from knarr.conventions.loaded_images import COPY_FAILED, COPY_PENDING
 from knarr.conventions.pod_causes import PodCause, cause_in
 from knarr.diagnosis import compose_habits, mounts, references
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry
@@ -31,7 +32,8 @@ from knarr.kits.text.wording import command, format_count
 #: may still be applying an object that the container needs.
 _HOPELESS_WAIT_SECONDS: Final = 90
 _IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
-_STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing", "RestartingAllContainers")
+_STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing", "RestartingAllContainers", COPY_PENDING)
+_NOT_FOUND: Final = r"not found|manifest unknown"
 #: A pattern in the runtime's error, and its hint. The hint for "denied" mentions the image's name, because registries
 #: also deny access to a repository that does not exist.
 _PULL_HINTS: Final = (
@@ -41,7 +43,7 @@ _PULL_HINTS: Final = (
     (r"denied|[Uu]nauthorized|authoriz|\b40[13] ", "check the image's name; if it is private, check imagePullSecrets"),
     (r"x509|certificate|HTTP response to HTTPS", "configure the registry's CA or protocol on the node"),
     (r"no such host|dial tcp|timeout|connection re", "check the image's name, and that the node reaches its registry"),
-    (r"not found|manifest unknown", "correct the image's name or tag, or push it"),
+    (_NOT_FOUND, "correct the image's name or tag, or push it"),
 )
 _PULL_SECRETS_MAX: Final = 20  # At most this many pull secrets are looked up.
 #: The assumed start-up time of an application. Few applications have a startup probe that would give the real time.
@@ -121,7 +123,7 @@ async def check_container(container: Container) -> list[Cause]:
         return [await _termination_cause(container, last, "error")]
     if reason in _STARTING_REASONS:
         return []
-    if reason in (*_IMAGE_REASONS, "InvalidImageName", "ErrImageNeverPull"):
+    if reason in (*_IMAGE_REASONS, "InvalidImageName", "ErrImageNeverPull", COPY_FAILED):
         return [await _image_cause(container, reason, message)]
     if reason == "CreateContainerConfigError":
         needed = references.environment_references(container.pod, container.spec)
@@ -180,6 +182,11 @@ async def _image_cause(container: Container, reason: str, message: str) -> Cause
         evidence = f"pod {name_of(pod)} is on node {pod['spec']['nodeName']}"
         hint = "load the image on the node, or allow the pull; a private image also needs imagePullSecrets"
         return await container.cause("error", "MissingImage", text, evidence, hint=hint, identity=image)
+    if reason == COPY_FAILED:
+        evidence = f"node {pod['spec']['nodeName']} reports: {message}"
+        hint = "see `knarr image list`, and load or build the image again, for all nodes"
+        text = f"the loaded image {image} is not on the node"
+        return await container.cause("error", "MissingImage", text, evidence, hint=hint, identity=image)
     secrets = tuple(each["name"] for each in pod["spec"].get("imagePullSecrets") or () if each.get("name"))
     cause = await container.cause("error", "ImagePull", f"image {image} cannot be pulled", identity=(image, secrets))
     if cause.is_new:
@@ -194,6 +201,8 @@ async def _image_cause(container: Container, reason: str, message: str) -> Cause
             if await reader.get(SECRETS, name, namespace_of(pod), metadata=True) is MISSING:
                 cause.evidence.append(f"its imagePullSecret {name} does not exist")
                 cause.set_missing(SECRETS, name, namespace_of(pod))
+        if "@" in image and re.search(_NOT_FOUND, error):
+            cause.hint = "name a digest that the registry has; for a Compose service, `knarr compose up --pull always`"
         if policy == "Always":
             cause.hint += "; an image that is already on the node needs imagePullPolicy: IfNotPresent"
     return cause

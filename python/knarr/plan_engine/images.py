@@ -47,7 +47,7 @@ def loaded_images(config_map: Object | None) -> dict[str, tuple[str, ...]]:
     """Map the full name of each image from `knarr image load` to the nodes that get it. Empty means all nodes."""
     if not config_map:
         return {}
-    from knarr.agent.images.sync import entries
+    from knarr.agent.images.image_list import entries
 
     return {name: each.nodes for each in entries(config_map) for name in (each.name, each.reference)}
 
@@ -66,15 +66,6 @@ class NodeImages:
     @cached_property
     def _loaded(self) -> dict[str, tuple[str, ...]]:
         return loaded_images(self._inventory.get(resources.CONFIG_MAPS, LOADED_IMAGES))
-
-    def pulled_although_loaded(self, spec: Object) -> set[str]:
-        """The pod's images that come from `knarr image load` but have the pull policy Always.
-
-        Their pull may fail, because a loaded image need not be in any registry.
-        """
-        containers = (*(spec.get("initContainers") or ()), *spec["containers"])
-        images = {each.get("image", "") for each in containers if each.get("imagePullPolicy") == "Always"}
-        return {each for each in images if self._loaded and full_image_name(each) in self._loaded}
 
     def missing(self, spec: Object, node: Object) -> MissingImage | None:
         """The first image that a pod lacks on a node. A hollow node starts any image."""

@@ -117,11 +117,6 @@ class WorkloadChecks:
         for ref in sorted(refs & after.outlines.workloads.keys()):
             workload = after.outlines.workload(ref)
             spec = pod_spec_of(workload)
-            earlier = pod_spec_of(before.outlines.workload(ref)) if ref in before.outlines.workloads else None
-            pulled = self._images.pulled_although_loaded(spec)
-            for image in sorted(pulled - self._images.pulled_although_loaded(earlier) if earlier else pulled):
-                text = f"its pull policy is Always, so a registry must have the loaded image {image}"
-                yield unknown("missing-image", ref, text)
             has_new_pods = after.uids(ref) - before.uids(ref)
             for node in after.outlines.candidate_nodes(workload) if has_new_pods and any(local_images(spec)) else ():
                 if missing := self._images.missing(spec, node):

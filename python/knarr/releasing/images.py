@@ -27,9 +27,10 @@ from knarr.values import selector_text
 
 AT_ONCE: Final = 4
 _POLL_SECONDS: Final = 0.1
-_TAGGING_SECONDS: Final = 20.0  # How long to wait for the nodes to tag a loaded image, which they do promptly.
+_COPY_POLL_SECONDS: Final = 1.0
 _PULL_SECRET_KEYS: Final = (".dockerconfigjson", ".dockercfg")
 PULL_HINT: Final = "correct the image's name, or the registry's login (docs/guides/images.md#registries)"
+_COPY_HINT: Final = "see `knarr image list`; if no node that is up has the image, load or build it again"
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,12 +38,13 @@ class Waiting:
     """How to wait for pulls.
 
     on_pull: gets an image's name when a node takes a while to pull it. Any thread may call it.
-    stop: setting it raises KeyboardInterrupt.
+    stop: setting it raises KeyboardInterrupt. on_copy: like `on_pull`, for a loaded image, with the nodes that lack it.
     """
 
     deadline: float = float("inf")  # a value of time.monotonic()
     on_pull: Callable[[str], object] = lambda image: None
     stop: Event = field(default_factory=Event)
+    on_copy: Callable[[str, Sequence[str]], object] = lambda image, nodes: None
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +52,7 @@ class NodeImage:
     """One container's image on the nodes that may run it. A node that is down has no report.
 
     obstacle: why no node could be asked. present: the nodes of the workload's running pods.
+    is_loaded: `name` is the second tag of a loaded image. is_listed: nodes copy the image, and never pull it.
     """
 
     name: str
@@ -57,6 +60,7 @@ class NodeImage:
     is_loaded: bool = False
     obstacle: str = ""
     present: Sequence[str] = ()
+    is_listed: bool = False
 
     @property
     def found(self) -> list[ImageReport]:
@@ -75,9 +79,18 @@ class NodeImage:
     @property
     def failure(self) -> str:
         """Why the release cannot work: no node gets the image, or a node that runs the workload does not get it."""
-        lacking = self._reports_without_image()
+        lacking = sorted(self._reports_without_image(), key=lambda each: each.state != "failed")
         decisive = (each for each in lacking if len(lacking) == len(self.reports) or each.node in self.present)
         return next(map(self._describe, decisive), "")
+
+    @property
+    def hint(self) -> str:
+        """What to do about `failure`."""
+        if not _has_state(self, "failed"):
+            if self.is_listed or _has_state(self, "pulling"):
+                return "run the command again, with a longer --timeout"
+            return "load the image with `knarr image load`, or allow the pull"
+        return _COPY_HINT if self.is_listed else PULL_HINT
 
     @property
     def doubts(self) -> list[str]:
@@ -98,9 +111,12 @@ class NodeImage:
         return [each for each in self.reports if each.state not in ("present", "unknown")]
 
     def _describe(self, report: ImageReport) -> str:
+        if self.is_listed and report.state == "failed":
+            return f"node {report.node} cannot copy the image {self.name}: {' '.join(report.message.split())}"
+        if self.is_listed:
+            return f"node {report.node} did not copy the loaded image {self.name} in time"
         if report.state == "absent":
-            why = "it was loaded, but has not arrived" if self.is_loaded else "its pull policy forbids a pull"
-            return f"node {report.node} does not have the image {self.name}: {why}"
+            return f"node {report.node} does not have the image {self.name}: its pull policy forbids a pull"
         if report.state == "pulling":
             return f"node {report.node} did not pull the image {self.name} in time"
         return f"node {report.node} cannot pull the image {self.name}: {' '.join(report.message.split())}"
@@ -123,12 +139,8 @@ class PreparedImages:
 
     @property
     def problems(self) -> list[ImageProblem]:
-        failures = ((item, image.failure) for item, own in self.images for image in own.values())
-        return [ImageProblem(item, text, PULL_HINT) for item, text in failures if text]
-
-    @property
-    def unchecked(self) -> list[str]:
-        return list(dict.fromkeys(text for _, own in self.images for image in own.values() for text in image.doubts))
+        failed = ((item, image) for item, own in self.images for image in own.values() if image.failure)
+        return [ImageProblem(item, image.failure, image.hint) for item, image in failed]
 
 
 def prepare_images(
@@ -194,30 +206,42 @@ class ImageFinder:
     def _poll(self, request: Object, looks_only: bool) -> dict[str, NodeImage]:
         waiting = self._waiting
         query = {"namespace": self._namespace} | ({"looksOnly": "true"} if looks_only else {})
-        tagged_by = 0.0 if looks_only else time.monotonic() + _TAGGING_SECONDS
         announced: set[str] = set()
         while True:
             answer = finish(self._http.call("POST", PATH, query, request))
             images = {name: self._parse(each) for name, each in answer.items()}
-            pulling = {each.name for each in images.values() if _has_state(each, "pulling")}
-            is_tagging = any(each.is_loaded and _has_state(each, "absent") for each in images.values())
-            if not (pulling or (is_tagging and time.monotonic() < tagged_by)) or time.monotonic() > waiting.deadline:
+            # An agent of release 0.6 reports a loaded image as absent while it copies the image.
+            copying = [each for each in images.values() if each.is_listed and _has_state(each, "absent")]
+            pulling = [each for each in images.values() if _has_state(each, "pulling")]
+            awaited = pulling if looks_only else [*pulling, *copying]
+            if all(map(_is_hopeless, awaited)) or time.monotonic() > waiting.deadline:
                 return images
-            if is_tagging:  # Use a new attempt id, because a node repeats its answer for the same id.
+            if not pulling:  # Use a new attempt id, because a node repeats its answer for the same id.
                 request["attempt"] = os.urandom(8).hex()
-            for name in sorted(pulling - announced):
-                waiting.on_pull(name)
-            announced |= pulling
-            if waiting.stop.wait(_POLL_SECONDS):
+            for name, image in {each.name: each for each in awaited if each.name not in announced}.items():
+                announced.add(name)
+                if image.is_listed:
+                    waiting.on_copy(name, [each.node for each in image.reports if each.state in ("pulling", "absent")])
+                else:
+                    waiting.on_pull(name)
+            if waiting.stop.wait(_POLL_SECONDS if pulling else _COPY_POLL_SECONDS):
                 raise KeyboardInterrupt
 
     def _parse(self, answer: Object) -> NodeImage:
         reports = list(map(ImageReport.parse, answer["reports"]))
-        return NodeImage(answer["image"], reports, bool(answer.get("isLoaded")), present=self._nodes)
+        is_loaded = bool(answer.get("isLoaded"))
+        is_listed = bool(answer.get("isListed", is_loaded))
+        return NodeImage(answer["image"], reports, is_loaded, present=self._nodes, is_listed=is_listed)
 
 
 def _has_state(image: NodeImage, state: str) -> bool:
     return any(each.state == state for each in image.reports)
+
+
+def _is_hopeless(image: NodeImage) -> bool:
+    """Whether the release cannot work, whatever the nodes that are still busy will report."""
+    failed = [each.node for each in image.reports if each.state == "failed"]
+    return bool(failed) and (len(failed) == len(image.reports) or not set(failed).isdisjoint(image.present))
 
 
 def _pod_of(workload: Object, others: Sequence[Object]) -> Object:

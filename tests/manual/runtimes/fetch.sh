@@ -1,4 +1,4 @@
-# Sourced from the repository's root. fetch_runtimes unpacks containerd 2 and Docker from Debian sid into $runtimes.
+# Sourced from the repository's root. fetch_runtimes unpacks containerd 2, Docker and buildx from Debian sid into $runtimes.
 runtimes=$PWD/.cache/runtimes
 
 # apt-get with its own sources, lists and cache, so that the machine never sees sid
@@ -16,8 +16,9 @@ fetch_runtimes() (
     cd "$runtimes.new"
     echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror sid main" >sources.list
     private_apt update
-    private_apt download containerd docker.io docker-cli
+    private_apt download containerd docker.io docker-cli docker-buildx
     for package in *.deb; do dpkg -x "$package" root; done
+    rm -rf "$runtimes"
     mv root "$runtimes"
     rm -rf "$runtimes.new"
 )

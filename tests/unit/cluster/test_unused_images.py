@@ -9,8 +9,8 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from knarr.agent.images.image_list import Entry, entries
 from knarr.agent.images.space_requests import REPEAT_SECONDS, SpaceRequests
-from knarr.agent.images.sync import LIST, LOADED_PREFIX, NAMESPACE, Entry, entries
 from knarr.agent.node.pressure import Observation
 from knarr.client import ApiError, Conflict, HttpClient, Informer, load_kubeconfig, resources
 from knarr.client.events import Recorder
@@ -21,7 +21,7 @@ from knarr.cluster.manifests.apply import apply_files
 from knarr.cluster.manifests.reader import Manifest
 from knarr.cluster.roles import admin_tasks
 from knarr.conventions.image_space import REQUEST_LABEL, SpaceRequest
-from knarr.conventions.loaded_images import pinned_name
+from knarr.conventions.loaded_images import LIST, LOADED_PREFIX, NAMESPACE, pinned_name
 from knarr.kits.tasks import TaskSet
 from knarr.testing.cluster import Cluster
 
@@ -140,7 +140,7 @@ async def test_a_custom_resource_a_variable_and_an_argument_keep_their_images(cl
     loaded = [entry(name) for name in ("custom:1", "argument:1", "variable:1", "custom:10")]
     await images.patch_image_list(client, {each.key: each.text() for each in loaded})
     assert names((await unused_images.find(client)).all) == ["custom:10"]
-    assert await unused_images.users_of(client, loaded[:1]) == {loaded[0]: ["Db a"]}
+    assert await unused_images.users_of(client, loaded[:1], pytest.fail) == {loaded[0]: ["Db a"]}
 
 
 async def test_removing_an_image_that_is_in_use_warns(client, server, monkeypatch):

@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 from knarr import Cluster
-from knarr.agent.images.sync import LIST, NAMESPACE, Entry, entries
+from knarr.agent.images.image_list import Entry, entries
 from knarr.apiserver.routes import images as route
-from knarr.client import HttpClient, load_kubeconfig, resources
+from knarr.client import ApiError, HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
 from knarr.compose import image_data
@@ -20,6 +20,7 @@ from knarr.compose.names import PART_OF
 from knarr.compose.stored import Stored
 from knarr.conventions.container_troubles import Trouble
 from knarr.conventions.image_reports import ImageReport
+from knarr.conventions.loaded_images import LIST, NAMESPACE
 from knarr.diagnosis.pod_facts import Facts
 from knarr.kits.objects import is_ready, name_of
 from knarr.planning.guard import read_only
@@ -50,6 +51,7 @@ class Site:
         self.config = {}
         self.cut_off = set()  # from the registry
         self.older = set()
+        self.copies = {}  # by node: the states that it reports next
         self.secrets = []
         self.warnings = []
 
@@ -62,6 +64,8 @@ class Site:
         cache = self.caches[node]
         if node in self.older:
             return ImageReport(node, "unknown", "it runs an earlier release")
+        if (state := next(self.copies.get(node, iter(())), None)) is not None:
+            return ImageReport(node, state, "no other node has the image")
         if imagePullPolicy == "Always" or (imagePullPolicy != "Never" and image not in cache):
             if node in self.cut_off or not (digest := image.partition("@")[2] or self.registry.get(image)):
                 return ImageReport(node, "failed", "not found")
@@ -82,6 +86,12 @@ class Site:
         self.stored.write(web.workload)
         return web.container["image"]
 
+    def load(self, digest):
+        entry = Entry("docker.io/library/own:1", digest)
+        finish(self.client.patch(resources.CONFIG_MAPS, LIST, {"data": {entry.key: entry.text()}}, NAMESPACE))
+        for cache in self.caches.values():
+            cache[f"own:1-{digest[7:19]}"] = cache[entry.name] = ""
+
     def run_as_release_0_5(self, **keys):
         self.stored.write(application({"web": keys}).components[0].workload)
         return eventually(lambda: list(filter(is_ready, self.stored.pods())))[0]
@@ -91,7 +101,9 @@ class Site:
 def site(cluster, monkeypatch):
     made = Site(cluster)
     monkeypatch.setattr(route, "_ask", made.ask)
-    return made
+    finish(made.client.create(resources.CONFIG_MAPS, {"metadata": {"name": LIST}}, NAMESPACE))
+    yield made
+    finish(made.client.delete(resources.CONFIG_MAPS, LIST, NAMESPACE))
 
 
 def test_a_service_keeps_its_digest_until_it_is_pulled(site):
@@ -172,25 +184,67 @@ def test_a_plans_client_pulls_nothing_even_if_it_is_asked_to(site):
 
 
 def test_a_loaded_image_gets_a_tag_that_outlasts_the_next_load(site):
-    def load(digest):
-        entry = Entry("docker.io/library/own:1", digest)
-        finish(site.client.patch(resources.CONFIG_MAPS, LIST, {"data": {entry.key: entry.text()}}, NAMESPACE))
-        for cache in site.caches.values():
-            cache[f"own:1-{digest[7:19]}"] = cache[entry.name] = ""
-
     def listed():
         return {
             each.name: each.digest for each in entries(finish(site.client.get(resources.CONFIG_MAPS, LIST, NAMESPACE)))
         }
 
-    finish(site.client.create(resources.CONFIG_MAPS, {"metadata": {"name": LIST}}, NAMESPACE))
-    load(OLD)
+    site.load(OLD)
     assert site.images(read_only(site.client), image="own:1").foresee()["web"].reference == "own:1-111111111111"
     assert len(listed()) == 1
     assert site.up(image="own:1") == "own:1-111111111111"
-    load(NEW)
+    site.load(NEW)
     assert site.up("always", image="own:1") == "own:1-222222222222"
     assert listed()["docker.io/library/own:1-111111111111"] == OLD
+
+
+@pytest.mark.parametrize("state", ["pulling", "absent"])
+def test_a_loaded_image_is_awaited_until_the_deadline(site, monkeypatch, state):
+    for name in ("_POLL_SECONDS", "_COPY_POLL_SECONDS"):
+        monkeypatch.setattr(f"knarr.releasing.images.{name}", 0)
+    site.load(OLD)
+    site.copies = {node: itertools.repeat(state) for node in site.caches}
+    with pytest.raises(Refusal, match="did not copy the loaded image") as caught:
+        site.images(image="own:1").prepare(seconds=0)
+    assert "--timeout" in caught.value.hint
+    site.copies = {node: itertools.repeat(state, 3) for node in site.caches}
+    assert site.up(image="own:1") == "own:1-111111111111" and not site.warnings
+
+
+def test_a_release_does_not_wait_for_other_nodes_once_its_own_cannot_get_the_image(site):
+    node = site.run_as_release_0_5()["spec"]["nodeName"]
+    site.load(OLD)
+    site.copies = {each: itertools.repeat("failed" if each == node else "pulling") for each in site.caches}
+    with pytest.raises(Refusal, match=f"node {node} cannot copy the image .*: no other node has the image"):
+        site.converted(image="own:1")
+
+
+def test_no_node_is_told_to_pull_a_loaded_image_of_any_container(site):
+    site.load(OLD)
+    site.registry["docker.io/library/own:1"] = NEW
+    first = {"name": "first", "image": "docker.io/library/own:1", "imagePullPolicy": "Always"}
+    assert not prepare_images(site.client, [workload(site.stored.namespace, initContainers=[first])]).problems
+    assert all(NEW not in cache.values() for cache in site.caches.values())
+
+
+def test_a_service_whose_digest_is_gone_is_told_to_pull_again(site):
+    site.up()
+    site.cut_off = set(site.caches)
+    site.caches = {node: {} for node in site.caches}
+    with pytest.raises(Refusal, match="cannot pull") as caught:
+        site.up()
+    assert "`knarr compose up --pull always`" in caught.value.hint
+    site.caches = {node: {"web:1": ""} for node in site.caches}  # It was built again in the nodes' Docker.
+    assert site.up() == "web:1"
+
+
+def test_only_a_new_image_that_no_node_describes_counts_as_unread(site):
+    site.up()
+    site.older = set(site.caches)
+    for image, unread in (("web:1", []), ("web:2", ["whether the image of web has a VOLUME"])):
+        images = site.images(image=image)
+        images.prepare()
+        assert images.unread == unread
 
 
 def test_the_files_of_a_0_5_container_are_moved_or_the_release_is_refused(site):
@@ -208,7 +262,9 @@ def test_files_that_cannot_be_moved_stop_the_release(site, monkeypatch):
     pod = site.run_as_release_0_5(scale=2)
     site.config = {"Volumes": {"/data": {}}}
     made = site.converted(scale=2)
-    assert find_moves(site.stored, made) == []
+    monkeypatch.setattr(image_data, "fetch_facts", AsyncMock(side_effect=ApiError(403, "Forbidden", "you may not")))
+    with pytest.raises(Refusal, match="does not tell: you may not"):
+        find_moves(site.stored, made)
     written = Facts(None, False, [], {}, troubles=(Trouble("data-in-image-volume", "web", "/data", "", "/data/rows"),))
     monkeypatch.setattr(image_data, "fetch_facts", AsyncMock(return_value={pod["metadata"]["uid"]: written}))
     with pytest.raises(Refusal, match="web has written /data/rows"):
@@ -220,6 +276,10 @@ def workload(namespace, **spec):
     return {"kind": "Deployment", "metadata": {"name": "web", "namespace": namespace}, "spec": {"template": template}}
 
 
+def doubts(prepared):
+    return [text for _, images in prepared.images for image in images.values() for text in image.doubts]
+
+
 def test_a_release_pulls_only_where_its_pods_may_run_with_its_unwritten_login(site):
     metadata = {"name": "new", "namespace": site.stored.namespace}
     others = [
@@ -229,7 +289,7 @@ def test_a_release_pulls_only_where_its_pods_may_run_with_its_unwritten_login(si
     selector = {"kubernetes.io/hostname": site.second}
     item = workload(site.stored.namespace, serviceAccountName="new", nodeSelector=selector)
     prepared = prepare_images(site.client, [item], others)
-    assert (prepared.problems, prepared.unchecked) == ([], [])
+    assert (prepared.problems, doubts(prepared)) == ([], [])
     assert [node for node, cache in site.caches.items() if cache] == [site.second]
     assert site.secrets == [{"data": {".dockerconfigjson": "e30="}}]
 
@@ -239,7 +299,7 @@ def test_only_a_user_who_could_create_the_pod_makes_nodes_pull(site, cluster):
     tenant = HttpClient(
         replace(load_kubeconfig(cluster.kubeconfig), headers=(("Impersonate-User", "ann"),)), wire=Blocking()
     )
-    assert "ann cannot create pods" in prepare_images(tenant, [workload(namespace)]).unchecked[0]
+    assert "ann cannot create pods" in doubts(prepare_images(tenant, [workload(namespace)]))[0]
     binding = {
         "metadata": {"name": "ann"},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "admin"},
@@ -248,9 +308,9 @@ def test_only_a_user_who_could_create_the_pod_makes_nodes_pull(site, cluster):
     finish(site.client.create(resources.ROLE_BINDINGS, binding, namespace))
     label = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}}
     finish(site.client.patch(resources.NAMESPACES, namespace, label))
-    eventually(lambda: "PodSecurity" in prepare_images(tenant, [workload(namespace, hostPID=True)]).unchecked[0])
+    eventually(lambda: "PodSecurity" in doubts(prepare_images(tenant, [workload(namespace, hostPID=True)]))[0])
     assert not any(site.caches.values())
     quota = {"metadata": {"name": "full"}, "spec": {"hard": {"pods": "0"}}}
     finish(site.client.create(resources.RESOURCE_QUOTAS, quota, namespace))
-    assert not prepare_images(tenant, [workload(namespace)]).unchecked
+    assert not doubts(prepare_images(tenant, [workload(namespace)]))
     assert all(site.caches.values())

@@ -9,6 +9,7 @@ import json
 import tarfile
 from compression import zstd
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -146,3 +147,30 @@ def test_an_archive_may_be_compressed_with_zstd(tmp_path, window_log):
     path.write_bytes(path.read_bytes()[:-9])
     with pytest.raises(ArchiveError, match="is damaged"):
         read(path)
+
+
+def test_a_compressed_archive_is_unpacked_only_while_its_directory_has_room(tmp_path, monkeypatch):
+    (path := tmp_path / "zeros.gz").write_bytes(gzip.compress(bytes(50 << 20)))
+    free = iter(range(20 << 20, 0, -1 << 20))
+    directories = set()
+
+    def disk_usage(directory):
+        directories.add(directory)
+        return SimpleNamespace(total=100 << 20, free=next(free))
+
+    monkeypatch.setattr("shutil.disk_usage", disk_usage)
+    with pytest.raises(ArchiveError, match="has no room for the archive, which is larger than 7 MiB"):
+        read(path, scratch_dir=tmp_path)
+    assert directories == {tmp_path} and list(tmp_path.iterdir()) == [path]
+
+
+@pytest.mark.parametrize("name", ["index.json", "manifest.json"])
+def test_a_huge_document_is_refused_by_its_name(tmp_path, name):
+    with pytest.raises(ArchiveError, match=f"{name} is too large; the limit is 8 MiB"):
+        read(tar(tmp_path / "a.tar", {name: bytes((8 << 20) + 1)}))
+
+
+def test_an_archive_with_too_many_files_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr("knarr.containerd.archive.FILES_MAX", 2)
+    with pytest.raises(ArchiveError, match="has over 2 files"):
+        read(tar(tmp_path / "a.tar", dict.fromkeys("abc", b"")))

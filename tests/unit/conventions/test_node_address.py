@@ -1,7 +1,7 @@
 """Everything that connects to a node takes the same address from its Node, whatever a cloud controller lists."""
 
 import pytest
-from knarr.agent.images.sync import node_server_url
+from knarr.agent.images.peers import node_server_url
 from knarr.agent.node.duplicate import foreign_address
 from knarr.apiserver.usage import agent_address
 from knarr.conventions.node_address import PROVIDED_ADDRESS

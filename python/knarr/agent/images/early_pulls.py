@@ -13,18 +13,23 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from knarr.conventions.image_reports import CONFIG_KEYS, ImageReport
+from knarr.conventions.loaded_images import COPY_PENDING
 from knarr.kits.shares import TENANT
 from knarr.kits.system.paths import short_id
+from knarr.kits.tasks import Backoff
+from knarr.kits.text.image_references import full_name
 
 from ..errors import AgentError
-from ..runtime import RuntimeCallError, SandboxSpec
-from ..runtime.image_names import digest_name
+from ..runtime import Image, RuntimeCallError, SandboxSpec
+from ..runtime.image_names import registry_digest
+from .lazy_store import opened
 from .pull import ImageError, ImagePuller
 
 if TYPE_CHECKING:
     from .store import ImageStore
 
 WAIT_SECONDS: Final = 1.5
+COPY_POLL_SECONDS: Final = 0.1
 ABANDONED_SECONDS: Final = 30.0
 NAMESPACE_PULLS_MAX: Final = 512  # A finished pull counts until the caller stops asking about it.
 
@@ -46,11 +51,12 @@ class EarlyPulls:
         """A report for each of the body's `containers`.
 
         The body also has the pod's pull `secrets`, and an `attempt` that is the same in each repetition of the request.
+        With `awaitsCopies`, a loaded image that is on its way is `pulling`, and otherwise `absent`.
         Raises ValueError, LookupError.
         """
         request = json.loads(body)
         TENANT.set(namespace)
-        tasks = [self._join(namespace, request["attempt"], each, request["secrets"]) for each in request["containers"]]
+        tasks = [self._join(namespace, request, each) for each in request["containers"]]
         await asyncio.wait(tasks, timeout=WAIT_SECONDS)
         return [(each.result() if each.done() else ImageReport(self._node, "pulling"))._asdict() for each in tasks]
 
@@ -59,9 +65,9 @@ class EarlyPulls:
             self._abandon(key)
 
     def _join(
-        self, namespace: str, attempt: str, container: Mapping[str, Any], secrets: Sequence[Mapping[str, Any]]
+        self, namespace: str, request: Mapping[str, Any], container: Mapping[str, Any]
     ) -> asyncio.Task[ImageReport]:
-        key = namespace, short_id(json.dumps([attempt, container, secrets]))
+        key = namespace, short_id(json.dumps([request["attempt"], container, request["secrets"]]))
         if (pull := self._pulls.get(key)) is not None:
             pull.timer.cancel()
             task = pull.task
@@ -69,7 +75,9 @@ class EarlyPulls:
             raise ValueError("the namespace has asked for too many images")
         else:
             sandbox = SandboxSpec("release", namespace, key[1], 0)
-            task = asyncio.create_task(self._pull(container, sandbox, secrets))
+            task = asyncio.create_task(
+                self._pull(container, sandbox, request["secrets"], request.get("awaitsCopies", False))
+            )
         self._pulls[key] = _Pull(task, asyncio.get_running_loop().call_later(ABANDONED_SECONDS, self._abandon, key))
         return task
 
@@ -79,29 +87,49 @@ class EarlyPulls:
         pull.task.cancel()
 
     async def _pull(
-        self, container: Mapping[str, Any], sandbox: SandboxSpec, secrets: Sequence[Mapping[str, Any]]
+        self,
+        container: Mapping[str, Any],
+        sandbox: SandboxSpec,
+        secrets: Sequence[Mapping[str, Any]],
+        awaits_copy: bool,
     ) -> ImageReport:
         try:
-            _, image = await self._puller.ensure(sandbox.uid, container, sandbox, secrets, lambda *_: None)
+            image = await self._ensure(container, sandbox, secrets, awaits_copy)
         except ImageError as error:
             if error.reason == "ImageInspectError":
                 return ImageReport(self._node, "unknown", error.message)
-            return ImageReport(self._node, "absent" if error.reason == "ErrImageNeverPull" else "failed", error.message)
+            is_absent = error.reason in ("ErrImageNeverPull", COPY_PENDING)
+            return ImageReport(self._node, "absent" if is_absent else "failed", error.message)
         except RuntimeCallError as error:
             return ImageReport(self._node, "unknown", str(error))
         finally:
             self._puller.forget(sandbox.uid)
         if image is None:
             return ImageReport(self._node, "unknown", "its runtime does not list the image")
-        digest = digest_name(image, container["image"]).partition("@")[2]
-        return ImageReport(self._node, "present", id=image.id, digest=digest, config=await self._config(image.id))
+        return await self._describe(image, container["image"])
 
-    async def _config(self, image_id: str) -> dict[str, Any] | None:
-        with suppress(AgentError):  # Only containerd and Docker show an image's configuration.
-            store = self._open_store()
+    async def _ensure(
+        self,
+        container: Mapping[str, Any],
+        sandbox: SandboxSpec,
+        secrets: Sequence[Mapping[str, Any]],
+        awaits_copy: bool,
+    ) -> Image | None:
+        delays = Backoff(COPY_POLL_SECONDS, WAIT_SECONDS)
+        while True:
             try:
-                config = await store.image_config(image_id)
-            finally:
-                await store.close()
-            return {key: config[key] for key in CONFIG_KEYS if config.get(key)}
-        return None
+                return (await self._puller.ensure(sandbox.uid, container, sandbox, secrets, lambda *_: None))[1]
+            except ImageError as error:
+                if error.reason != COPY_PENDING or not awaits_copy:
+                    raise
+            await asyncio.sleep(delays.next())
+
+    async def _describe(self, image: Image, name: str) -> ImageReport:
+        config, target = None, ""
+        with suppress(AgentError):  # Only containerd and Docker show these. A release does not go on without `config`.
+            async with opened(self._open_store) as store:
+                whole = await store.image_config(image.id)
+                config = {key: whole[key] for key in CONFIG_KEYS if whole.get(key)}
+                target = "" if "@" in name else await store.pulled_digest(full_name(name))
+        digest = registry_digest(image, name, target)
+        return ImageReport(self._node, "present", id=image.id, digest=digest, config=config)

@@ -26,10 +26,16 @@ WHITEOUT, OPAQUE = ".wh.", ".wh..wh..opq"
 DIRECTORY_MODE = 0o755
 
 
-def unpack(archive: IO[bytes], root: Path, cancelled: threading.Event) -> None:
-    """Create `root` with the files of the archive's image. Blocks. Raises OSError."""
+def unpack(archive: IO[bytes], root: Path, cancelled: threading.Event, is_flat: bool = False) -> None:
+    """Create `root` with the files of the archive's image. Blocks. Raises OSError.
+
+    is_flat: the archive has the files themselves, as from `docker export`.
+    """
     tree.make_directories(root.parent, [root.name], DIRECTORY_MODE)
     try:
+        if is_flat:
+            apply_layer(archive, root, cancelled)
+            return
         archive.seek(0)
         with tarfile.open(fileobj=archive) as outer:
             for name in json.load(_content(outer, "manifest.json"))[0]["Layers"] or ():

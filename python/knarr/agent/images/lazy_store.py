@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 from ..config import AgentConfig
@@ -14,3 +16,13 @@ def open_store(config: AgentConfig) -> ImageStore:
     from .store import store_of
 
     return store_of(config)
+
+
+@asynccontextmanager
+async def opened(make_store: Callable[[], ImageStore]) -> AsyncIterator[ImageStore]:
+    """Open a store for the length of a block."""
+    store = make_store()
+    try:
+        yield store
+    finally:
+        await store.close()

@@ -1,5 +1,7 @@
 """Pulls images: pull policies, back-off, and credentials from pull secrets.
 
+A registry is never asked for a name in the cluster's list of loaded images, because anybody may own that name there.
+
 Source: Kubernetes, pkg/kubelet/images/image_manager.go.
 """
 
@@ -11,11 +13,15 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from knarr.client import ApiError
+from knarr.conventions.loaded_images import COPY_FAILED, COPY_PENDING
 from knarr.kits.shares import TENANT, FairSlots
 from knarr.kits.text.image_references import is_reference
 
+from ..errors import AgentError
+from ..pods.podspec import POD_UID
 from ..runtime import Image, Runtime, RuntimeCallError, SandboxSpec
 from ..runtime.pull_watch import PullStalled
 from .pull_records import PullRecords
@@ -23,12 +29,18 @@ from .pull_secrets import SecretLogin, TooManyLogins, credentials, registry_of
 from .registries import Registries
 from .rewritten_pulls import RewrittenPulls
 
+if TYPE_CHECKING:
+    from .image_list import Entry
+    from .pinned import PinnedImages
+    from .sync import LoadedImages
+
 log = logging.getLogger(__name__)
 
 BACKOFF_FIRST, BACKOFF_LAST = 10.0, 300.0
 PULLS_MAX, NAMESPACE_PULLS_MAX = 64, 16
 SHOW_ERROR_SECONDS = 3.0
 """How long ErrImagePull is shown before it becomes ImagePullBackOff."""
+COPY_POLL_SECONDS = 1.0
 
 RecordEvent = Callable[[str, str, str], None]
 """Records an Event, given its type, reason and message."""
@@ -68,8 +80,8 @@ def default_policy(image: str) -> str:
         return "IfNotPresent"
 
 
-PullKey = tuple[str, str, tuple[tuple[str, str], ...]]
-"""The namespace, the image, and the user and password of each login."""
+PullKey = tuple[str, str, bool, tuple[tuple[str, str], ...]]
+"""The namespace, the image, whether it may come from another node, and the user and password of each login."""
 
 
 @dataclass
@@ -96,12 +108,16 @@ class ImagePuller:
         registries: Registries | None = None,
         records: PullRecords | None = None,
         rewritten: RewrittenPulls | None = None,
+        loaded: LoadedImages | None = None,
+        pinned: PinnedImages | None = None,
     ) -> None:
         self._runtime = runtime
         self._clock = clock
         self._registries = registries
         self._records = records
         self._rewritten = rewritten
+        self._loaded = loaded
+        self._pinned = pinned
         self._pulls: dict[PullKey, _Pull] = {}
         self._slots = FairSlots(PULLS_MAX, NAMESPACE_PULLS_MAX)
         self._failed: dict[tuple[str, str], _Failure] = {}
@@ -134,8 +150,11 @@ class ImagePuller:
             is_usable = (
                 policy != "Always" and present is not None and await self._may_use(uid, reference, present, secrets)
             )
-        except RuntimeCallError as error:
-            raise failure("ImageInspectError", f'Failed to inspect image "{name}": {error}') from None
+            if entry := await self._loaded_entry(name, reference, is_usable):
+                present, is_usable = await self._loaded_image(uid, name, entry), True
+        except (RuntimeCallError, AgentError) as error:
+            why = error.message if isinstance(error, AgentError) else error
+            raise failure("ImageInspectError", f'Failed to inspect image "{name}": {why}') from None
         if is_usable and present is not None:
             message = f'Container image "{name}" already present on machine and can be accessed by the pod'
             record_event("Normal", "Pulled", message)
@@ -143,7 +162,37 @@ class ImagePuller:
         if policy == "Never":
             message = f'Container image "{name}" is not present with pull policy of Never'
             raise failure("ErrImageNeverPull", message, "ErrImageNeverPull")
-        return await self._pull(uid, name, reference, sandbox, secrets, record_event)
+        return await self._pull(uid, name, reference, policy != "Always", sandbox, secrets, record_event)
+
+    async def _loaded_entry(self, name: str, reference: str, is_usable: bool) -> Entry | None:
+        """The image's entry in the list of loaded images. While the list cannot be read, a pod may only use a copy that
+        the node has. Raises ImageError."""
+        try:
+            return None if self._loaded is None else await self._loaded.find(reference, is_current=not is_usable)
+        except (ApiError, TimeoutError) as error:
+            if is_usable:
+                return None
+            why = str(error) or "no master responds"
+            message = f'Image "{name}" may be a loaded one, and the node has not read their list yet: {why}'
+            raise ImageError(COPY_PENDING, message, self._clock() + COPY_POLL_SECONDS) from None
+
+    async def _loaded_image(self, uid: str, name: str, entry: Entry) -> Image:
+        """The node's copy of a loaded image. Raises ImageError, RuntimeCallError, AgentError."""
+        assert self._loaded is not None
+        is_here = await self._loaded.has(entry)
+        image = await self._runtime.image(entry.name)
+        if image is not None and is_here:
+            return image
+        shortfall = self._loaded.request(entry)
+        # A container may restart with the version that it has run, so that a slow or failing copy does not stop it.
+        if image is not None and "@" not in name:
+            containers = await self._runtime.containers({POD_UID: uid})
+            if any(each.image_ref in (image.id, *image.digests) for each in containers):
+                return image
+        message = f'The loaded image "{name}" is not on this node: {shortfall.reason}'
+        if shortfall.is_hopeless:
+            raise ImageError(COPY_FAILED, message, self._clock() + BACKOFF_FIRST)
+        raise ImageError(COPY_PENDING, message, self._clock() + COPY_POLL_SECONDS)
 
     async def lacks_login(self, name: str, secrets: Sequence[Mapping[str, Any] | None]) -> bool:
         """Whether the image is private, and neither these Secrets nor the node has a login for its registry.
@@ -174,6 +223,7 @@ class ImagePuller:
         uid: str,
         name: str,
         reference: str,
+        may_copy: bool,
         sandbox: SandboxSpec,
         secrets: Sequence[Mapping[str, Any] | None],
         record_event: RecordEvent,
@@ -189,7 +239,7 @@ class ImagePuller:
             logins = credentials(reference, secrets)
             if self._registries is not None:
                 await asyncio.to_thread(self._registries.refresh, registry_of(reference))
-            used = await self._pull_shared(reference, logins, sandbox)
+            used = await self._pull_shared(reference, may_copy, logins, sandbox)
         except (RuntimeCallError, TooManyLogins, OSError) as error:
             # The back-off is per pod, because pods may have different pull secrets.
             record_event("Warning", "Failed", f'Failed to pull image "{name}": {error}')
@@ -204,11 +254,14 @@ class ImagePuller:
         record_event("Normal", "Pulled", text)
         return image.id if image is not None else used, image
 
-    async def _pull_shared(self, reference: str, logins: Sequence[SecretLogin], sandbox: SandboxSpec) -> str:
+    async def _pull_shared(
+        self, reference: str, may_copy: bool, logins: Sequence[SecretLogin], sandbox: SandboxSpec
+    ) -> str:
         """Start a pull, or join an identical one. The pull is cancelled when the last pod stops waiting."""
-        key = (TENANT.get(), reference, tuple((login["username"], login["password"]) for login, _ in logins))
+        key = (TENANT.get(), reference, may_copy, tuple((login["username"], login["password"]) for login, _ in logins))
         if (pull := self._pulls.get(key)) is None:
-            pull = self._pulls[key] = _Pull(asyncio.create_task(self._pull_and_record(reference, logins, sandbox)))
+            task = asyncio.create_task(self._pull_and_record(reference, may_copy, logins, sandbox))
+            pull = self._pulls[key] = _Pull(task)
         pull.waiters += 1
         try:
             return await asyncio.shield(pull.task)
@@ -218,10 +271,17 @@ class ImagePuller:
                 del self._pulls[key]
                 pull.task.cancel()
 
-    async def _pull_and_record(self, reference: str, logins: Sequence[SecretLogin], sandbox: SandboxSpec) -> str:
+    async def _pull_and_record(
+        self, reference: str, may_copy: bool, logins: Sequence[SecretLogin], sandbox: SandboxSpec
+    ) -> str:
         records = self._records
         async with self._slots.hold(), records.private_pull(reference) if records and logins else nullcontext():
-            pulled, used = await self._pull_with_logins(reference, logins, sandbox)
+            try:
+                pulled, used = await self._pull_with_logins(reference, logins, sandbox)
+            except RuntimeCallError as error:
+                if self._pinned is None or not may_copy:
+                    raise
+                pulled, used = await self._pinned.copy(reference, logins, error)
             if records is not None:
                 await records.record(reference, pulled, used)
             return pulled

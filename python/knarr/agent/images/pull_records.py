@@ -86,6 +86,13 @@ class PullRecords:
     def is_public(self, image: Image) -> bool:
         return image.id not in self._records and not any(p.may_have_fetched(image) for p in self._pulls.values())
 
+    def is_granted(self, reference: str, image: Image) -> bool:
+        """Whether any pod may use the image under this name."""
+        return self.is_public(image) or _digest(repository_of(reference)) in self._records.get(image.id, ())
+
+    def is_granted_to_secret(self, reference: str, image: Image, secret_uid: str) -> bool:
+        return _digest(repository_of(reference), secret_uid) in self._records.get(image.id, ())
+
     async def permits(self, pod_uid: str, reference: str, image: Image, logins: Sequence[SecretLogin]) -> bool:
         """Whether a pod may use a private image without pulling it. Raises RuntimeCallError."""
         granted = set(self._records.get(image.id, ()))

@@ -14,7 +14,7 @@ from knarr.containerd import full_name
 
 from ..config import AgentConfig
 from ..errors import AgentError
-from ..runtime import ImagePullError, Runtime, RuntimeCallError, SandboxSpec
+from ..runtime import Image, ImagePullError, Runtime, RuntimeCallError, SandboxSpec
 from ..runtime.image_names import repository_of
 from ..runtime.pull_watch import PullStalled
 from . import lazy_store
@@ -66,18 +66,20 @@ class RewrittenPulls:
         # Rename the alias after the digests, because the loop below waits only for the alias's new name.
         pulled = digests if "@" in alias else [*digests, alias]
         try:
-            store = self._open_store()
-            try:
+            async with lazy_store.opened(self._open_store) as store:
                 for each in pulled:
                     await store.tag(each, new + each.removeprefix(old))
                     await store.remove(each)
-            finally:
-                await store.close()
         except AgentError as error:
             raise ImagePullError(error.message) from None
-        for seconds in NAME_SECONDS:
-            await asyncio.sleep(seconds)
-            renamed = await self._runtime.image(name)
-            if renamed is not None and renamed.id == image.id:
-                return image.id
-        raise ImagePullError(f"a mirror has sent {name}, but the runtime does not list it")
+        return (await listed_image(self._runtime, name, image.id)).id
+
+
+async def listed_image(runtime: Runtime, name: str, image_id: str = "") -> Image:
+    """Wait until the runtime knows a name that was just set in its store. Raises RuntimeCallError."""
+    for seconds in NAME_SECONDS:
+        await asyncio.sleep(seconds)
+        image = await runtime.image(name)
+        if image is not None and image_id in ("", image.id):
+            return image
+    raise ImagePullError(f"{name} has arrived, but the runtime does not list it")

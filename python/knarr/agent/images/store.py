@@ -1,7 +1,7 @@
 """One interface to the image stores of containerd and Docker Engine, for the agent and `knarr image`.
 
 An image has two digests: that of its manifest and that of its configuration. Docker's id is the manifest digest if
-Docker uses containerd's image store, else the config digest. The cluster's list (`sync.py`) may have either.
+Docker uses containerd's image store, else the config digest. The cluster's list (`image_list.py`) may have either.
 
 Without containerd's image store, Docker forgets the digest of a manifest. So containerd nodes cannot fetch such an
 image from a Docker node.
@@ -17,10 +17,10 @@ import tempfile
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Protocol
+from typing import IO, Any, Protocol
 
 from knarr.containerd import ArchiveError, Client, Error, NoSpace, NotFound
-from knarr.containerd.archive import Archive, read
+from knarr.containerd.archive import SCRATCH_DIR, Archive, read
 from knarr.containerd.images import chain_ids, read_blob, tag
 from knarr.containerd.layout import repack
 from knarr.kits import tree
@@ -36,7 +36,8 @@ from ..runtime import RuntimeCallError, ignore_not_found
 from ..runtime.cri import CALL_SECONDS, CriRuntime
 from ..runtime.disk import flush_images
 from ..runtime.docker import convert
-from ..runtime.docker.engine import Engine, quote_image_name
+from ..runtime.docker.engine import Engine, has_containerd_store, quote_image_name
+from ..runtime.docker.pulled_images import PulledImages
 
 CHUNK_BYTES = 1 << 20
 ARCHIVE_SECONDS, ARCHIVE_BYTES_PER_SECOND_MIN = 300.0, 200_000
@@ -59,6 +60,12 @@ class ImageStore(Protocol):
 
     async def image_id(self, name: str) -> str:
         """The runtime's id of an image."""
+
+    async def pulled_digest(self, name: str) -> str:
+        """The digest that a tag had in its registry when it was pulled. It may be any text for other images."""
+
+    async def can_load_digests(self) -> bool:
+        """Whether an image can be loaded under the name REPOSITORY@DIGEST."""
 
     async def image_config(self, image_id: str) -> Mapping[str, Any]:
         """The `config` of an image, as in OCI's image specification, with Docker's additions."""
@@ -89,16 +96,20 @@ class ImageStore(Protocol):
 
 
 class ContainerdStore:
-    """The images in containerd's namespace `k8s.io`. `snapshotter` defaults to the CRI's snapshotter."""
+    """The images in containerd's namespace `k8s.io`. `snapshotter` defaults to the CRI's snapshotter.
 
-    def __init__(self, endpoint: str, snapshotter: str = "") -> None:
+    scratch_dir: where a compressed archive is unpacked.
+    """
+
+    def __init__(self, endpoint: str, snapshotter: str = "", scratch_dir: Path = SCRATCH_DIR) -> None:
+        self._scratch_dir = scratch_dir
         self._client = Client(endpoint, NAMESPACE, snapshotter)
         self._runtime = CriRuntime(endpoint)
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
         async with _runtime_call("containerd", await _load_timeout_seconds(archive)):
             self._client.snapshotter = self._client.snapshotter or await self._cri_snapshotter()
-            images = await self._client.load(archive, progress)
+            images = await self._client.load(archive, progress, scratch_dir=self._scratch_dir)
             await self._runtime.flush_images()
             return {image.name: image.digest for image in images}
 
@@ -120,6 +131,13 @@ class ContainerdStore:
     async def image_id(self, name: str) -> str:
         async with _runtime_call("containerd"):
             return (await self._client.image(name)).id
+
+    async def pulled_digest(self, name: str) -> str:
+        async with _runtime_call("containerd"):
+            return (await self._client.images.get(name=name)).image.target.digest
+
+    async def can_load_digests(self) -> bool:
+        return True
 
     async def image_config(self, image_id: str) -> Mapping[str, Any]:
         async with _runtime_call("containerd"):
@@ -196,19 +214,36 @@ class ContainerdStore:
 
 
 class DockerStore:
-    """The images of a Docker Engine. They may also be used outside of the cluster."""
+    """The images of a Docker Engine. They may also be used outside of the cluster.
 
-    def __init__(self, engine: Engine) -> None:
+    pulled: the node's records, if the Engine is the node's runtime.
+    scratch_dir: where a compressed archive is unpacked.
+    """
+
+    def __init__(self, engine: Engine, pulled: PulledImages | None = None, scratch_dir: Path = SCRATCH_DIR) -> None:
         self._engine = engine
+        self._pulled = pulled
+        self._scratch_dir = scratch_dir
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
         """Parse the archive first, and send Docker only the images that the parser accepts. Docker itself does not
         check an image's architecture."""
         async with _runtime_call("Docker", await _load_timeout_seconds(archive)):
-            with await asyncio.to_thread(read, archive) as parsed:
+            with await asyncio.to_thread(read, archive, scratch_dir=self._scratch_dir) as parsed:
                 await self._engine.complete("/images/load", {"quiet": "1"}, _read_with_progress(parsed, progress))
             await self._engine.flush_images()
-            return {image.name: await self.image_id(image.name) for image in parsed.images}
+            ids = {image.name: await self.image_id(image.name) for image in parsed.images}
+        for name, image_id in ids.items():
+            if "@" in name and self._pulled is not None:  # A copy of a pulled image is removed like the original.
+                self._pulled.add(image_id)
+        return ids
+
+    async def pulled_digest(self, name: str) -> str:
+        return "" if self._pulled is None else self._pulled.digest_of(name)
+
+    async def can_load_digests(self) -> bool:
+        with _convert_errors("Docker"):
+            return has_containerd_store(await self._engine.call("GET", "/info"))
 
     async def tag(self, name: str, new_name: str) -> None:
         with _convert_errors("Docker"):
@@ -226,7 +261,7 @@ class DockerStore:
 
     async def image_config(self, image_id: str) -> Mapping[str, Any]:
         with _convert_errors("Docker"):
-            return (await self._engine.call("GET", f"/images/{image_id}/json")).get("Config") or {}
+            return (await self._engine.describe_image(image_id)).get("Config") or {}
 
     async def volume_directories(self, container_id: str) -> dict[str, Path]:
         with _convert_errors("Docker"):
@@ -266,11 +301,12 @@ class DockerStore:
             scratch = await asyncio.to_thread(_new_scratch_directory, directory)
             cancelled = threading.Event()
             with tempfile.TemporaryFile(dir=scratch) as archive:
-                async for piece in self.export(image_id):
-                    await asyncio.to_thread(archive.write, piece)
+                is_flat = await self._write_files(image_id, archive)
                 try:
                     loop = asyncio.get_running_loop()
-                    await loop.run_in_executor(UNPACK_THREADS, layers.unpack, archive, scratch / _ROOT, cancelled)
+                    await loop.run_in_executor(
+                        UNPACK_THREADS, layers.unpack, archive, scratch / _ROOT, cancelled, is_flat
+                    )
                 except OSError:
                     await asyncio.to_thread(tree.remove, scratch)
                     raise
@@ -279,6 +315,22 @@ class DockerStore:
             await asyncio.to_thread(flush_images, str(scratch))
             (scratch / _ROOT).rename(root)
         return MountSource("bind", str(root))
+
+    async def _write_files(self, image_id: str, archive: IO[bytes]) -> bool:
+        """Write an image's archive. Docker cannot export an image that it describes as empty, so the archive then has
+        the files of a container instead. Returns True in that case."""
+        with _convert_errors("Docker"):
+            is_flat = (await self._engine.call("GET", f"/images/{image_id}/json")).get("Architecture") == ""
+            async with contextlib.AsyncExitStack() as stack:
+                pieces = self.export(image_id)
+                if is_flat:
+                    container = await stack.enter_async_context(self._engine.unstarted_container(image_id))
+                    pieces = self._engine.stream(
+                        "GET", f"/containers/{container}/export", stall_seconds=EXPORT_STALL_SECONDS
+                    )
+                async for piece in pieces:
+                    await asyncio.to_thread(archive.write, piece)
+        return bool(is_flat)
 
     async def release(self, directory: Path) -> None:
         """Rename the copy before the caller removes it, so that a half-removed copy is never mistaken for the image."""
@@ -304,8 +356,10 @@ def _new_scratch_directory(directory: Path) -> Path:
 
 def store_of(config: AgentConfig) -> ImageStore:
     if config.runtime == "docker":
-        return DockerStore(Engine(config.docker_endpoint))
-    return ContainerdStore(config.cri_endpoint or Containerd(config).endpoint)
+        return DockerStore(
+            Engine(config.docker_endpoint), PulledImages(config.data_dir / "agent" / "docker"), config.data_dir
+        )
+    return ContainerdStore(config.cri_endpoint or Containerd(config).endpoint, scratch_dir=config.data_dir)
 
 
 def archive_timeout_seconds(size: int) -> float:

@@ -1,14 +1,10 @@
 """Images that were loaded into the cluster instead of pulled. All nodes have them, including nodes that join later.
 
-The list of these images is a ConfigMap. A node without one of the images fetches it from a node that reports it,
-and can then pass it on, so the image survives the loss of any node. When an image is removed from the list, the
-nodes remove it too.
+A node that lacks an image of the list (`image_list.py`) fetches it from a node that reports it, and can then pass it
+on, so the image survives the loss of any node. When an image is removed from the list, the nodes remove it too.
 
-    kube-system/knarr-images
-        KEY: {"name": "docker.io/library/web:1", "digest": "sha256:...", "size": 1048576, "nodes": []}     [] is all
-
-The time of the load is in the annotation loaded.knarr.dev/KEY, because earlier releases reject an entry that has
-additional fields.
+Tags are made first, because they take no time. Images that pods wait for are copied next, without waiting for a copy
+that has begun. The others follow one at a time, newest first.
 """
 
 from __future__ import annotations
@@ -17,22 +13,19 @@ import asyncio
 import json
 import logging
 import random
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from knarr.client import ApiError, Client, HttpClient, Informer, NotFound, load_kubeconfig
+from knarr.client import ApiError, Client, Informer, NotFound
 from knarr.client.informer import ObjectSink
-from knarr.client.resources import CONFIG_MAPS, NODES
-from knarr.containerd import ArchiveError
-from knarr.containerd.archive import read
-from knarr.containerd.layout import repack
-from knarr.conventions import loaded_images
-from knarr.conventions.node_address import node_address
-from knarr.kits.objects import Object, is_ready, labels_of, name_of
-from knarr.kits.system.paths import short_id, write_atomic
+from knarr.client.resources import CONFIG_MAPS
+from knarr.conventions.loaded_images import LIST, NAMESPACE
+from knarr.kits.objects import Object, is_ready, labels_of
+from knarr.kits.system.paths import write_atomic
 from knarr.kits.tasks import Backoff, Latch
 
 from ..config import AgentConfig
@@ -40,71 +33,36 @@ from ..errors import AgentError
 from ..node.image_status import reports_image
 from ..runtime import RuntimeCallError
 from ..runtime.disk import read_state
-from .store import CHUNK_BYTES, ImageStore, archive_timeout_seconds, store_of
+from .image_list import Entry, ImageList
+from .peers import Exports, Fetch, PeersBusy, copy_image, fetch_archive, node_server_url, other_nodes
+from .store import ImageStore, store_of
 from .sync_status import TransferReporter
 
 log = logging.getLogger(__name__)
 
-NAMESPACE = loaded_images.NAMESPACE
-LIST = loaded_images.LIST
-LOADED_PREFIX = loaded_images.LOADED_PREFIX
 STATE_FILE = "loaded-images.json"
-EXPORTS_MAX = 4
-"""How many nodes are served at the same time; others ask another node, or retry."""
 RETRY_FIRST, RETRY_LAST = 1.0, 30.0
 CHECK_SECONDS = 30.0
-STALL_SECONDS = 120.0
-"""A running download fails after this long without data."""
-EXPANSION_MAX, DOWNLOAD_BYTES_EXTRA = 20, 64 << 20
-"""The factor and margin by which a download may exceed the listed size. The originally loaded file may have been
-compressed, while Docker exports layers uncompressed."""
+LIST_SECONDS = 10.0
+AWAITED_COPIES_MAX = 3
+AWAITED_RETRY_SECONDS = 5.0
+AWAITED_SECONDS = 15.0
+"""How long an image counts as awaited after a pod has asked for it. A waiting pod asks more often than that."""
 _CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 
 
-class Entry(NamedTuple):
-    """An image in the list."""
+class Shortfall(NamedTuple):
+    """Why this node does not have a listed image."""
 
-    name: str
-    digest: str  # the digest of the image's manifest or index
-    size: int = 0  # the bytes of the image's archive
-    nodes: tuple[str, ...] = ()  # Empty means all nodes.
-
-    @property
-    def key(self) -> str:
-        return short_id(self.name)
-
-    @property
-    def reference(self) -> str:
-        """The name with its digest, as in a Node's status."""
-        return f"{self.name.rpartition(':')[0]}@{self.digest}"
-
-    def text(self) -> str:
-        return json.dumps({**self._asdict(), "nodes": list(self.nodes)})
-
-    def is_for(self, node: str) -> bool:
-        return not self.nodes or node in self.nodes
+    reason: str
+    is_hopeless: bool = False
 
 
-def entries(config_map: Mapping[str, Any] | None) -> list[Entry]:
-    """Read the list. Entries that are not valid are left out."""
-    valid = []
-    for key, text in sorted(((config_map or {}).get("data") or {}).items()):
-        try:
-            name, digest, size, nodes = Entry(**json.loads(text))
-            valid.append(Entry(str(name), str(digest), int(size), tuple(nodes)))
-        except (ValueError, TypeError) as error:
-            log.warning("ignoring an invalid entry of the image list", extra={"key": key, "error": error})
-    return valid
+class _Demand(NamedTuple):
+    """When pods first and last asked for an image, as values of time.monotonic()."""
 
-
-def load_times(config_map: Mapping[str, Any]) -> dict[str, float]:
-    """When the images of the list were loaded, by key. Earlier releases do not record it."""
-    times = {}
-    for name, text in (config_map.get("metadata", {}).get("annotations") or {}).items():
-        if name.startswith(LOADED_PREFIX):
-            with suppress(ValueError):
-                times[name.removeprefix(LOADED_PREFIX)] = float(text)
-    return times
+    first: float
+    last: float
 
 
 LocalImages = dict[str, tuple[str, str]]
@@ -144,32 +102,6 @@ def unnamed_image_ids(config: AgentConfig) -> list[str]:
     return _unnamed_ids(read_local_images(config.data_dir / "agent" / STATE_FILE))
 
 
-def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
-    """Check that the archive holds only this image, and return the image's name in the archive. Raises ArchiveError.
-
-    If the list has only the config digest, the manifest is unverified and could point a runtime to another image.
-    The archive is then rewritten with a new manifest.
-    """
-    with read(path, decompress=False) as archive:
-        for image in archive.images:
-            digests = (image.target["digest"], image.config["digest"])
-            if image.name not in (entry.name, *aliases) or entry.digest not in digests:
-                raise ArchiveError(f"{path} holds another image than {entry.reference}", "load it again")
-        image = archive.images[0]
-        if image.target["digest"] != entry.digest:
-            image = archive.with_new_manifest(image)
-        archive.check_blobs(image)
-        if archive.images != [image]:
-            path.unlink()  # The open archive can still read the old file.
-            with path.open("wb") as file:
-                file.writelines(repack(archive, [image], CHUNK_BYTES))
-        return image.name
-
-
-Fetch = Callable[[str, str], AsyncIterator[bytes]]
-"""Fetch the archive of an image, by digest, from the node server at this URL. Raises ApiError."""
-
-
 class LoadedImages:
     """Synchronizes one node's images.
 
@@ -195,17 +127,65 @@ class LoadedImages:
         self._peers = peers
         self._fetch = fetch
         self._report = report
-        self._entries: dict[str, Entry] = {}
-        self._keys: Collection[str] = ()
+        self._list: ImageList | None = None  # None until it has been read
+        self._here: dict[str, str] = {}  # the reference of each listed name that this node has
+        self._copies: dict[asyncio.Task[str], Sequence[Entry]] = {}  # each copy, with all entries of its digest
+        self._demands: dict[str, _Demand] = {}  # by digest
         self._transfers = TransferReporter(client, node)
-        self._exports = 0
+        self._exports = Exports()
         self._changed = Latch()
-        self._listed_revision = 0
         self._has_unnamed = False
         self.revision = 0  # This node has applied the list's removals up to this revision.
 
+    @property
+    def _entries(self) -> Mapping[str, Entry]:
+        return {} if self._list is None else self._list.entries
+
     def has_any(self) -> bool:
         return bool(read_local_images(self._state_file))
+
+    async def find(self, reference: str, *, is_current: bool) -> Entry | None:
+        """The entry for an image that a pod names. Raises ApiError, TimeoutError if the list has never been read.
+
+        is_current: ask the API server before denying that there is one, because the watch may lag behind a load.
+        """
+        watched = self._list
+        if watched is not None and ((entry := watched.find(reference)) or not is_current):
+            return entry
+        try:
+            async with asyncio.timeout(LIST_SECONDS):
+                return ImageList.parse(await self._client.get(CONFIG_MAPS, LIST, NAMESPACE)).find(reference)
+        except NotFound:
+            return None
+        except ApiError, TimeoutError:
+            if watched is None:
+                raise
+            return None  # Containers must be able to restart while no master responds.
+
+    async def has(self, entry: Entry) -> bool:
+        """Whether the entry's name stands for the listed image on this node. Raises AgentError."""
+        if self._here.get(entry.name) == entry.reference:
+            return True
+        return await self._is_current(entry, await self._store.present(), read_local_images(self._state_file))
+
+    def request(self, entry: Entry) -> Shortfall:
+        """Get an image that a pod waits for before the others. The pod repeats the call while it waits."""
+        if not entry.digest:
+            return Shortfall("its entry in the list is damaged; load it again", is_hopeless=True)
+        if not entry.is_for(self._node):
+            return Shortfall(f"it was loaded only for {', '.join(entry.nodes)}", is_hopeless=True)
+        now = time.monotonic()
+        if not self._is_awaited(entry):
+            self._demands[entry.digest] = _Demand(now, now)
+            self._changed.set()
+        demand = self._demands[entry.digest] = self._demands[entry.digest]._replace(last=now)
+        if error := self._transfers.lasting_error(entry.name, since=demand.first):
+            return Shortfall(error, is_hopeless=True)
+        return Shortfall("it is being copied from another node")
+
+    def _is_awaited(self, entry: Entry) -> bool:
+        demand = self._demands.get(entry.digest)
+        return demand is not None and time.monotonic() - demand.last < AWAITED_SECONDS
 
     async def run(self) -> None:
         """Watch the list until cancelled."""
@@ -218,9 +198,9 @@ class LoadedImages:
             tasks.create_task(self._transfers.run())
             tasks.create_task(self._detect_removals())
             await informer.synced.wait()
+            self._list = self._list or ImageList.parse({})
             backoff = Backoff(RETRY_FIRST, RETRY_LAST)
             while True:
-                self._changed.clear()
                 if await self._reconcile():
                     backoff.reset()
                     await self._wait_for_change()
@@ -235,6 +215,7 @@ class LoadedImages:
             await self._save(known)
 
     async def close(self) -> None:
+        await self._cancel_copies(list(self._copies))
         await self._store.close()
 
     async def _detect_removals(self) -> None:
@@ -250,11 +231,7 @@ class LoadedImages:
     def _on_list_change(self, event: str, config_map: dict[str, Any], _before: Mapping[str, Any] | None) -> None:
         if event == "DELETED":
             return  # Keep the images, which may be the only copies. A master creates the list again.
-        times = load_times(config_map)
-        newest_first = sorted(entries(config_map), key=lambda entry: -times.get(entry.key, 0.0))
-        self._entries = {entry.name: entry for entry in newest_first}
-        self._listed_revision = int(config_map.get("metadata", {}).get("resourceVersion", 0))
-        self._keys = set(config_map.get("data") or ())
+        self._list = ImageList.parse(config_map)
         self._changed.set()
 
     async def _reconcile(self) -> bool:
@@ -263,50 +240,122 @@ class LoadedImages:
         An image that was loaded on this node stays even if it is meant for other nodes, so that they can fetch it.
         """
         known = read_local_images(self._state_file)
-        wanted = dict(self._entries)
-        revision = self._listed_revision
-        self._transfers.retain(wanted)
-        if not known and not wanted:
-            return True
-        try:
-            present = await self._store.present()
-        except AgentError as error:
-            for entry in wanted.values():
-                self._report_failure(entry, error.message)
-            return False
-        removed_all = await self._remove_images(known.keys() - {*wanted, *_unnamed_ids(known)}, present, known)
-        # Garbage collection spares reported images, so report the present images before any transfer starts.
-        here = {name: each.reference for name, each in wanted.items() if await self._is_current(each, present, known)}
-        for name in here:
-            _set_local_image(known, name, (wanted[name].digest, await self._store.image_id(name)))
-        await self._remove_unnamed(known)
-        try:
-            await self._report_and_save(known, here)
-        finally:  # Advance the revision even if the disk is too full to save the state.
-            self.revision = revision
+        while True:
+            self._changed.clear()
+            listed = self._list or ImageList.parse({})
+            wanted = set(listed.entries.values())
+            await self._cancel_copies([task for task, own in self._copies.items() if not wanted.issuperset(own)])
+            self._transfers.retain(listed.entries)
+            self._demands = {each.digest: self._demands[each.digest] for each in wanted if self._is_awaited(each)}
+            if not known and not wanted:
+                return True
+            try:
+                removed_all = await self._take_stock(listed, known)
+            except AgentError as error:
+                self._report_failure(self._missing(listed), error)
+                return False
+            if await self._get_missing(listed, known):
+                return removed_all and not self._missing(listed)
+
+    async def _take_stock(self, listed: ImageList, known: LocalImages) -> bool:
+        """Remove the unlisted images, and report the others. Returns False if any remains. Raises AgentError."""
+        wanted = listed.entries
+        self._here = {}
+        present = await self._store.present()
+        unlisted = known.keys() - {*wanted, *_unnamed_ids(known)}
+        # Keep an image whose entry is invalid, but still listed.
+        await self._remove_images([name for name in unlisted if listed.find(name) is None], present, known)
         for entry in wanted.values():
-            if entry.name in here or not entry.is_for(self._node):
-                continue
-            aliases = [each for each in wanted.values() if each.digest == entry.digest]
+            if await self._is_current(entry, present, known):
+                await self._record_arrival(entry, known)
+        try:  # Garbage collection spares reported images, so report the present images before any transfer starts.
+            await self._report_and_save(known)
+        finally:  # Advance the revision even if the disk is too full to save the state.
+            self.revision = listed.revision
+        return known.keys().isdisjoint(unlisted)
+
+    async def _record_arrival(self, entry: Entry, known: LocalImages) -> None:
+        _set_local_image(known, entry.name, (entry.digest, await self._store.image_id(entry.name)))
+        self._here[entry.name] = entry.reference
+        self._transfers.succeeded(entry.name)
+
+    def _missing(self, listed: ImageList) -> list[Entry]:
+        """The images that this node should have, but lacks. Those that pods wait for come first."""
+        missing = (each for each in listed.entries.values() if each.name not in self._here and each.is_for(self._node))
+        return sorted(missing, key=lambda each: not self._is_awaited(each))
+
+    async def _get_missing(self, listed: ImageList, known: LocalImages) -> bool:
+        """Try to get each missing image. Returns False as soon as the list changes or a pod waits for another image.
+        The running copies then go on."""
+        tried: set[str] = set()  # digests
+        while True:
+            await self._tag_missing(listed, known)
+            self._start_copies(listed, tried)
+            if not self._copies:
+                return True
+            change = asyncio.create_task(self._changed.wait(AWAITED_RETRY_SECONDS))
+            try:
+                done, _ = await asyncio.wait([change, *self._copies], return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                change.cancel()
+            if change in done and change.result():
+                return False
+            if change in done:  # A pod must not wait for the end of another image's copy before its own is repeated.
+                tried -= {each.digest for each in self._missing(listed) if self._is_awaited(each)}
+            for task in [each for each in self._copies if each.done()]:
+                tried.add(self._copies[task][0].digest)
+                await self._finish_copy(task, known)
+
+    async def _tag_missing(self, listed: ImageList, known: LocalImages) -> None:
+        """Add the missing names of the images that are here."""
+        sources = {listed.entries[name].digest: name for name in self._here}
+        missing = [each for each in self._missing(listed) if each.digest in sources]
+        for entry in missing:
             try:
                 with self._transfers.attempt(entry.name):
-                    await self._fetch_or_tag(entry, aliases, here)
-                _set_local_image(known, entry.name, (entry.digest, await self._store.image_id(entry.name)))
-            except (AgentError, ApiError, OSError) as error:
-                self._report_failure(entry, error.message if isinstance(error, AgentError) else str(error))
-                continue
-            here[entry.name] = entry.reference
-            await self._remove_unnamed(known)
-            await self._report_and_save(known, here)
-        lacking = [name for name, entry in wanted.items() if name not in here and entry.is_for(self._node)]
-        self._transfers.retain(lacking)
-        return removed_all and not lacking
+                    await self._store.tag(sources[entry.digest], entry.name)
+                await self._record_arrival(entry, known)
+            except AgentError as error:
+                self._report_failure([entry], error)
+        if missing:
+            await self._report_and_save(known)
 
-    async def _remove_images(self, names: Collection[str], present: Collection[str], known: LocalImages) -> bool:
-        """Remove the images. Returns False if any remains; Docker keeps images that a container uses."""
+    def _start_copies(self, listed: ImageList, tried: Collection[str]) -> None:
+        started = {aliases[0].digest for aliases in self._copies.values()}
+        started |= {listed.entries[name].digest for name in self._here}
+        for entry in self._missing(listed):
+            if len(self._copies) >= (1 + AWAITED_COPIES_MAX if self._is_awaited(entry) else 1):
+                return
+            if entry.digest not in started and entry.digest not in tried:
+                started.add(entry.digest)
+                aliases = [each for each in listed.entries.values() if each.digest == entry.digest]
+                self._copies[asyncio.create_task(self._copy(entry, aliases))] = aliases
+
+    async def _copy(self, entry: Entry, aliases: Sequence[Entry]) -> str:
+        """Fetch an image, and return the name that it came with. A peer may send any of its names."""
+        names = [each.name for each in aliases]
+        with self._transfers.attempt(*names) as on_step:
+            peers = await self._peers(aliases)
+            return await copy_image(self._store, self._folder, peers, self._fetch, entry, names, on_step)
+
+    async def _finish_copy(self, task: asyncio.Task[str], known: LocalImages) -> None:
+        aliases = {each.name: each for each in self._copies.pop(task)}
+        try:
+            await self._record_arrival(aliases[task.result()], known)
+        except (AgentError, ApiError, OSError) as error:
+            self._report_failure(list(aliases.values()), error)
+        else:
+            await self._report_and_save(known)
+
+    async def _cancel_copies(self, tasks: Sequence[asyncio.Task[str]]) -> None:
+        for task in tasks:
+            del self._copies[task]
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _remove_images(self, names: Collection[str], present: Collection[str], known: LocalImages) -> None:
+        """Remove the images. Those that remain stay in `known`; Docker keeps images that a container uses."""
         for name in names:
-            if short_id(name) in self._keys:  # Keep the image: its entry is invalid, but still listed.
-                continue
             try:
                 if name in present:
                     await self._store.remove(name)
@@ -314,7 +363,6 @@ class LoadedImages:
                 _set_local_image(known, name, None)
             except AgentError as error:
                 log.warning("could not remove an image", extra={"image": name, "error": error.message})
-        return known.keys().isdisjoint(names)
 
     async def _remove_unnamed(self, known: LocalImages) -> None:
         named = {image_id for name, (_, image_id) in known.items() if name != image_id}
@@ -326,9 +374,10 @@ class LoadedImages:
                 log.info("could not free the space of an image", extra={"image": image_id, "error": error.message})
         self._has_unnamed = bool(_unnamed_ids(known))
 
-    async def _report_and_save(self, known: LocalImages, here: Mapping[str, str]) -> None:
+    async def _report_and_save(self, known: LocalImages) -> None:
+        await self._remove_unnamed(known)
         ranks = {name: rank for rank, name in enumerate(self._entries)}
-        await self._report(dict(sorted(here.items(), key=lambda item: ranks.get(item[0], len(ranks)))))
+        await self._report(dict(sorted(self._here.items(), key=lambda item: ranks.get(item[0], len(ranks)))))
         await self._save(known)
 
     async def _save(self, known: LocalImages) -> None:
@@ -336,10 +385,11 @@ class LoadedImages:
         if known != read_local_images(self._state_file):
             await asyncio.to_thread(write_atomic, self._state_file, json.dumps(known).encode())
 
-    def _report_failure(self, entry: Entry, error: str) -> None:
-        if entry.is_for(self._node):
-            log.warning("could not get an image of the cluster", extra={"image": entry.name, "error": error})
-            self._transfers.failed(entry.name, error)
+    def _report_failure(self, failed: Sequence[Entry], error: Exception) -> None:
+        text = error.message if isinstance(error, AgentError) else str(error)
+        for entry in (each for each in failed if each.is_for(self._node)):
+            log.warning("could not get an image of the cluster", extra={"image": entry.name, "error": text})
+            self._transfers.failed(entry.name, text, may_last=not isinstance(error, PeersBusy))
 
     async def _is_current(self, entry: Entry, present: Mapping[str, str], known: LocalImages) -> bool:
         """Whether the local image matches the entry. Docker knows only one of an image's two digests, so `known`
@@ -348,56 +398,6 @@ class LoadedImages:
             return entry.name in present
         image_id = await self._store.image_id(entry.name)
         return image_id == entry.digest or known.get(entry.name) == (entry.digest, image_id)
-
-    async def _fetch_or_tag(self, entry: Entry, aliases: Sequence[Entry], here: Collection[str]) -> None:
-        """Fetch the image, or tag a local copy. aliases: all entries with this digest. A peer may send any alias."""
-        local_name = next((each.name for each in aliases if each.name in here), "")
-        source = local_name or await self._copy_from_peer(entry, aliases)
-        if source != entry.name:
-            await self._store.tag(source, entry.name)
-            self._changed.set()  # Reconcile again to record the source name, which may be new on this node.
-
-    async def _copy_from_peer(self, entry: Entry, aliases: Sequence[Entry]) -> str:
-        """Fetch an image from any node that has it, and return the name that it came with. Raises AgentError."""
-        peers = await self._peers(aliases)
-        scratch = self._folder / f"{entry.key}.tar"
-        errors = []
-        try:
-            for peer in peers:
-                try:
-                    await self._download(peer, entry, scratch)
-                    name = await asyncio.to_thread(verify, scratch, entry, [each.name for each in aliases])
-                except NotFound:
-                    continue
-                except (ApiError, ArchiveError, TimeoutError) as error:
-                    errors.append(f"{peer}: {str(error).removeprefix(f'{peer}: ') or 'the download stalled'}")
-                    continue
-                self._transfers.step = "unpacking"
-                await self._store.load(scratch)
-                log.info("image fetched", extra={"image": entry.name, "node": peer})
-                return name
-        finally:
-            scratch.unlink(missing_ok=True)
-        raise AgentError("; ".join(sorted(errors)) or "no other node has the image")
-
-    async def _download(self, peer: str, entry: Entry, path: Path) -> None:
-        """Download an image. Raises TimeoutError if the peer stalls, and ArchiveError if it sends too much."""
-        self._transfers.step = f"downloading from {peer}"
-        loop = asyncio.get_running_loop()
-        bytes_max = EXPANSION_MAX * entry.size + DOWNLOAD_BYTES_EXTRA
-        unwritten = bytearray()  # Buffer the small pieces, because each write must be handed to a thread.
-        with await asyncio.to_thread(open, path, "wb") as file:
-            async with asyncio.timeout(archive_timeout_seconds(entry.size)) as deadline:
-                async for piece in self._fetch(peer, entry.digest):
-                    unwritten += piece
-                    if file.tell() + len(unwritten) > bytes_max:
-                        message = f"it sent over {bytes_max:,} bytes for an archive of {entry.size:,}"
-                        raise ArchiveError(message, "if the image is that large, load it uncompressed")
-                    deadline.reschedule(loop.time() + STALL_SECONDS)
-                    if len(unwritten) >= CHUNK_BYTES:
-                        await asyncio.to_thread(file.write, unwritten)
-                        unwritten.clear()
-            await asyncio.to_thread(file.write, unwritten)
 
     async def export(self, digest: str) -> AsyncIterator[bytes]:
         """The archive of an image in the list, for another node. Raises LookupError if it is not here, ValueError if
@@ -411,17 +411,7 @@ class LoadedImages:
             raise RuntimeCallError(error.message) from None
         if not names:
             raise LookupError("this node does not have the image")
-        if self._exports >= EXPORTS_MAX:
-            raise ValueError("too many nodes are fetching images from this node")
-        return self._export_chunks(names[0])
-
-    async def _export_chunks(self, name: str) -> AsyncIterator[bytes]:
-        self._exports += 1
-        try:
-            async for piece in self._store.export(name):
-                yield piece
-        finally:
-            self._exports -= 1
+        return self._exports.serve(self._store.export(names[0]))
 
 
 def create_loaded_images(
@@ -430,17 +420,9 @@ def create_loaded_images(
     """Build the image synchronization of a real node. `reader` must be allowed to list all Nodes."""
 
     async def peers(aliases: Sequence[Entry]) -> list[str]:
-        nodes = (await reader.list(NODES))["items"]
-        others = [node for node in nodes if name_of(node) != config.node_name and node_server_url(node)]
-        random.shuffle(others)
-        return [node_server_url(node) for node in choose_sources(others, aliases)]
+        return [node_server_url(node) for node in choose_sources(await other_nodes(config, reader), aliases)]
 
-    async def fetch(peer: str, digest: str) -> AsyncIterator[bytes]:
-        connection = load_kubeconfig(config.kubeconfig)  # Reload the kubeconfig, because the certificate gets renewed.
-        async with HttpClient(replace(connection, servers=(peer,), server_name="", proxy="")) as client:
-            async for piece in client.stream(f"/images/{digest}", accept="application/x-tar"):
-                yield piece
-
+    fetch = partial(fetch_archive, config)
     return LoadedImages(client, config.node_name, store_of(config), config.data_dir / "agent", peers, fetch, report)
 
 
@@ -458,14 +440,3 @@ def choose_sources(nodes: Sequence[Object], aliases: Sequence[Entry]) -> list[Ob
     if not any(map(is_ready, sources)):
         sources += [node for node in nodes if _CONTROL_PLANE in labels_of(node) and not has_image(node)]
     return sorted(sources, key=lambda node: not is_ready(node))
-
-
-def node_server_url(node: Mapping[str, Any]) -> str:
-    """Return the URL of a node's server, or "" if the node is hollow or has no server."""
-    status = node.get("status") or {}
-    port = ((status.get("daemonEndpoints") or {}).get("kubeletEndpoint") or {}).get("Port")
-    address = node_address(node)
-    hollow = str((status.get("nodeInfo") or {}).get("containerRuntimeVersion", "")).startswith("hollow:")
-    if not port or not address or hollow:
-        return ""
-    return f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"

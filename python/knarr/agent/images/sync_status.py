@@ -11,8 +11,9 @@ import asyncio
 import contextlib
 import json
 import logging
+import math
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from knarr.client import ApiError, Client
@@ -24,6 +25,8 @@ log = logging.getLogger(__name__)
 ANNOTATION = "knarr.dev/image-transfers"
 REPORT_SECONDS = 3.0
 ERROR_CHARACTERS_MAX = 500
+LASTING_SECONDS = 30.0
+"""After attempts have failed for this long, an image is not expected to come. The node still keeps trying."""
 
 
 class Transfer(NamedTuple):
@@ -46,31 +49,56 @@ def transfers_of(node: Mapping[str, Any]) -> dict[str, Transfer]:
         return {}
 
 
+class _Failure(NamedTuple):
+    """The last error, and when the first and the last attempt of a series failed."""
+
+    error: str
+    first: float
+    last: float
+
+
 class TransferReporter:
-    """Publishes a node's transfers. Only one transfer runs at a time, and `step` describes what it is doing."""
+    """Tracks and publishes a node's transfers."""
 
     def __init__(self, client: Client, node: str) -> None:
         self._client = client
         self._node = node
-        self._errors: dict[str, str] = {}
-        self._attempt: tuple[str, float] | None = None
-        self.step = ""
+        self._failures: dict[str, _Failure] = {}
+        self._attempts: dict[str, tuple[str, float]] = {}  # the step and the start
 
     @contextlib.contextmanager
-    def attempt(self, name: str) -> Iterator[None]:
-        self._attempt = (name, time.monotonic())
-        self.step = ""
-        try:
-            yield
-        finally:
-            self._attempt = None
+    def attempt(self, *names: str) -> Iterator[Callable[[str], None]]:
+        """Report an attempt to get an image with these names. Yields a function that sets the attempt's step."""
+        began = time.monotonic()
 
-    def failed(self, name: str, error: str) -> None:
-        self._errors[name] = error[:ERROR_CHARACTERS_MAX]
+        def set_step(step: str) -> None:
+            self._attempts |= dict.fromkeys(names, (step, began))
+
+        set_step("")
+        try:
+            yield set_step
+        finally:
+            for name in names:
+                self._attempts.pop(name, None)
+
+    def failed(self, name: str, error: str, *, may_last: bool = True) -> None:
+        now, earlier = time.monotonic(), self._failures.get(name)
+        first = min(now, earlier.first if earlier else now) if may_last else math.inf
+        self._failures[name] = _Failure(error[:ERROR_CHARACTERS_MAX], first, now)
+
+    def succeeded(self, name: str) -> None:
+        self._failures.pop(name, None)
 
     def retain(self, names: Collection[str]) -> None:
         """Keep only the errors of the named images."""
-        self._errors = {name: error for name, error in self._errors.items() if name in names}
+        self._failures = {name: each for name, each in self._failures.items() if name in names}
+
+    def lasting_error(self, name: str, *, since: float) -> str:
+        """The error of an image whose attempts keep failing, the last one after `since`. Empty during an attempt."""
+        failure = self._failures.get(name)
+        if failure is None or name in self._attempts or failure.last < max(since, failure.first + LASTING_SECONDS):
+            return ""
+        return failure.error
 
     async def run(self) -> None:
         """Keep the annotation current until cancelled."""
@@ -87,8 +115,7 @@ class TransferReporter:
                 log.info("could not report image transfers", extra={"error": error})
 
     def _annotation_value(self) -> str | None:
-        transfers = {name: Transfer(error=error) for name, error in self._errors.items()}
-        if self._attempt is not None:
-            name, began = self._attempt
-            transfers[name] = Transfer(self.step, int(time.monotonic() - began), self._errors.get(name, ""))
+        transfers = {name: Transfer(error=each.error) for name, each in self._failures.items()}
+        for name, (step, began) in self._attempts.items():
+            transfers[name] = Transfer(step, int(time.monotonic() - began), transfers.get(name, Transfer()).error)
         return json.dumps({name: each._asdict() for name, each in transfers.items()}) if transfers else None

@@ -42,6 +42,7 @@ from .volumes import VolumeParts
 
 if TYPE_CHECKING:
     from ..devices.dra.manager import ClaimManager
+    from ..images.pinned import PinnedImages
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,6 +53,7 @@ class PodParts:
     pod_watch: Informer
     qos: QosGroups | None
     pull_records: PullRecords | None
+    pinned_images: PinnedImages | None
 
 
 async def build_pods(
@@ -83,6 +85,7 @@ async def build_pods(
     base.node.addresses.listeners.append(report_addresses)
     orphans = _orphan_remover(base, runtime, volumes, pod_stopped)
     pull_records = _open_pull_records(config, runtime.runtime)
+    pinned_images = _pinned_images(base, runtime.runtime, pull_records) if network.loaded_images else None
     shared = WorkerContext(
         client=base.connections.requests,
         recorder=base.recorder,
@@ -102,6 +105,8 @@ async def build_pods(
             registries=base.registries,
             records=pull_records,
             rewritten=RewrittenPulls.of(base.config, runtime.runtime, base.registries),
+            loaded=network.loaded_images,
+            pinned=pinned_images,
         ),
         csi=volumes.csi,
         local_volumes=volumes.local_volumes,
@@ -134,7 +139,13 @@ async def build_pods(
     )
     watch = _pod_watch(base, manager)
     return PodParts(
-        manager=manager, shared=shared, orphans=orphans, pod_watch=watch, qos=qos, pull_records=pull_records
+        manager=manager,
+        shared=shared,
+        orphans=orphans,
+        pod_watch=watch,
+        qos=qos,
+        pull_records=pull_records,
+        pinned_images=pinned_images,
     )
 
 
@@ -198,6 +209,23 @@ def _open_pull_records(config: AgentConfig, runtime: Runtime) -> PullRecords | N
     from ..images.sync import loaded_image_ids
 
     return PullRecords(config.data_dir / "agent" / "image-pulls", runtime, partial(loaded_image_ids, config))
+
+
+def _pinned_images(base: BaseParts, runtime: Runtime, records: PullRecords | None) -> PinnedImages:
+    from ..images.peers import fetch_archive, other_nodes
+    from ..images.pinned import PinnedImages
+
+    assert records is not None
+    config = base.config
+    return PinnedImages(
+        runtime,
+        partial(open_store, config),
+        config.data_dir / "agent",
+        records,
+        base.registries,
+        list_peers=partial(other_nodes, config, base.connections.proxy()),
+        fetch=partial(fetch_archive, config),
+    )
 
 
 def _admit_handlers(base: BaseParts) -> list[admission.Handler]:

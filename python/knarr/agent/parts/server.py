@@ -94,6 +94,7 @@ def build_server(
         search_logs=searches.search,
         pod_facts=PodFacts(pods.shared, base.table.all_workers, partial(_removed_images, config), troubles).read,
         export_image=None if network.loaded_images is None else network.loaded_images.export,
+        export_pinned_image=None if pods.pinned_images is None else pods.pinned_images.export,
         has_bin=config.volume_bin_seconds > 0,
         list_volumes=VolumeInventory(volumes.local_volumes, volumes.sizes, config.volume_bin_seconds, measure).read,
         volume_jobs=cache(partial(_volume_jobs, base, runtime, volumes, housekeeping)),

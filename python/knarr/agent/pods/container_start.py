@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from knarr.conventions.loaded_images import COPY_PENDING
 from knarr.kits import tree
 
 from ..devices.allocations import Allocation, variables, with_cdi_devices, with_devices
@@ -201,7 +202,8 @@ class ContainerStarter:
             if missing and error.reason == "ErrImagePull":
                 text = f"Unable to retrieve some image pull secrets ({missing}); attempting to pull the image"
                 record_event("Warning", "FailedToRetrieveImagePullSecret", f"{text} may not succeed.")
-            record_event("Warning", "Failed", f"Error: {error.reason}")
+            if error.reason != COPY_PENDING:
+                record_event("Warning", "Failed", f"Error: {error.reason}")
             raise StartFailed(error.reason, error.message, error.retry_at) from None
         except (ConfigError, ImageMountError) as error:
             raise _report_config_error(error, record_event) from None

@@ -12,7 +12,7 @@
 | /volumeJobs/NAME | a stream: one step of a backup, restore or move (POST); see volume_jobs |
 | /volumeJobs/channels/SECRET | Upgrade: a connection for that step's data |
 | /volumes/NAME/remove | Response: puts the folder of a released `local-path` volume into the bin (POST) |
-| /images/DIGEST | a stream: an image that was loaded into the cluster, for other nodes |
+| /images/DIGEST | a stream: an image that was loaded or is pinned, for other nodes |
 | /imagePulls/NAMESPACE | Response: pulls the images of a release (POST); see early_pulls.py |
 | /exec, /attach /NAMESPACE/POD[/UID]/CONTAINER; /portForward/NAMESPACE/POD[/UID] | Upgrade: the CRI's streaming URL |
 
@@ -134,6 +134,7 @@ class Handlers:
         search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None,
         pod_facts: Callable[[str], Awaitable[Mapping[str, Any]]] | None = None,
         export_image: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None,
+        export_pinned_image: Callable[[str, Mapping[str, str]], Awaitable[AsyncIterator[bytes]]] | None = None,
         has_bin: bool = True,
         list_volumes: Callable[[bool], Awaitable[Mapping[str, Any]]] | None = None,
         volume_jobs: Callable[[], Jobs] | None = None,
@@ -159,6 +160,7 @@ class Handlers:
         self._load_pod = load_pod
         self.search_logs = search_logs
         self.export = export_image
+        self._export_pinned = export_pinned_image
         self._pod_facts = pod_facts
         self._pull_images = pull_images
 
@@ -236,6 +238,9 @@ class Handlers:
                 return Upgrade(self._volume_jobs().channel_url(secret))
             case ["volumeJobs", name] if self._volume_jobs is not None and method == "POST":
                 return StreamResponse("application/jsonl", self._volume_jobs().start(name, body))
+            case ["images", digest] if self._export_pinned is not None and "repository" in query:
+                fields = {name: values[0] for name, values in query.items()}
+                return StreamResponse("application/x-tar", await self._export_pinned(digest, fields))
             case ["images", digest] if self.export is not None:
                 return StreamResponse("application/x-tar", await self.export(digest))
             case ["imagePulls", namespace] if self._pull_images is not None and method == "POST":

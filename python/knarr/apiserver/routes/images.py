@@ -13,6 +13,7 @@ log shows it.
 | `loadedName` | if an image was loaded under this name, the first container uses that image, with an immutable tag |
 
 The response maps each container's name to its `image`, and to the nodes' `reports` (conventions/image_reports.py).
+`isListed` marks a loaded image, which nodes copy from each other. `isLoaded` says that `loadedName` has applied.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from typing import Final
 
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response
-from knarr.apiserver.loaded_images import pin_loaded_image
+from knarr.apiserver.loaded_images import is_listed, pin_loaded_image, read_list
 from knarr.apiserver.local import Local
 from knarr.apiserver.usage import AgentRefused, fetch_from_agent, is_hollow
 from knarr.conventions.image_reports import PATH, ImageReport
@@ -68,16 +69,20 @@ def _prepare(context: RouteContext, request: Request, namespace: str, asked: Obj
     containers = [*spec["containers"], *(spec.get("initContainers") or ())]
     wanted = [{"image": each["image"], "imagePullPolicy": each.get("imagePullPolicy")} for each in containers]
     looks_only = "looksOnly" in request.query
-    for each in wanted if looks_only else ():
-        each["imagePullPolicy"] = "Never"
     result = {each["name"]: {"image": each["image"], "reports": []} for each in containers}
+    listed = read_list(local)
+    for container, image in zip(containers, wanted, strict=True):
+        is_copied = result[container["name"]]["isListed"] = is_listed(listed, image["image"])
+        if looks_only or is_copied:  # An agent of release 0.6 would ask a registry for a loaded image.
+            image["imagePullPolicy"] = "Never"
     nodes = _nodes_for(local, namespace, spec, asked.get("nodes") or ())
-    if (name := asked.get("loadedName")) and (pinned := pin_loaded_image(local, name, looks_only=looks_only)):
+    if (name := asked.get("loadedName")) and (pinned := pin_loaded_image(local, listed, name, looks_only=looks_only)):
         wanted[0] = {"image": pinned.source if looks_only else pinned.name, "imagePullPolicy": "Never"}
-        result[containers[0]["name"]] |= {"image": pinned.name, "isLoaded": True}
+        result[containers[0]["name"]] |= {"image": pinned.name, "isLoaded": True, "isListed": True}
         nodes = [each for each in nodes if not pinned.nodes or name_of(each) in pinned.nodes] or nodes
     secrets = _pull_secrets(local, namespace, spec, asked.get("secrets") or ())
-    body = json.dumps({"attempt": str(asked["attempt"]), "containers": wanted, "secrets": secrets}).encode()
+    fields = {"attempt": str(asked["attempt"]), "containers": wanted, "secrets": secrets}
+    body = json.dumps(fields | {"awaitsCopies": not looks_only}).encode()
     with ThreadPoolExecutor(NODES_MAX) as pool:
         answers = pool.map(lambda node: _ask(context, node, namespace, body, len(wanted)), nodes)
         for reports in answers:

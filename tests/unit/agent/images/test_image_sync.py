@@ -15,8 +15,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent import AgentError
+from knarr.agent.images.image_list import Entry, entries
+from knarr.agent.images.peers import copy_image, node_server_url, verify
 from knarr.agent.images.store import DockerStore
-from knarr.agent.images.sync import Entry, LoadedImages, entries, node_server_url, read_local_images, verify
+from knarr.agent.images.sync import LoadedImages, read_local_images
 from knarr.agent.images.sync_status import transfers_of
 from knarr.agent.node.image_status import MORE_IMAGES_ANNOTATION, listed_images, more_loaded_images, reports_image
 from knarr.agent.runtime import Image
@@ -122,7 +124,7 @@ def test_a_node_does_not_decompress_what_another_sends(tmp_path):
 
 
 async def test_a_download_ends_when_it_is_far_larger_than_its_image(tmp_path, monkeypatch):
-    monkeypatch.setattr("knarr.agent.images.sync.DOWNLOAD_BYTES_EXTRA", 0)
+    monkeypatch.setattr("knarr.agent.images.peers.DOWNLOAD_BYTES_EXTRA", 0)
     pieces = []
 
     async def fetch(_peer, _digest):
@@ -130,9 +132,8 @@ async def test_a_download_ends_when_it_is_far_larger_than_its_image(tmp_path, mo
             pieces.append(number)
             yield bytes(1000)
 
-    images = LoadedImages(AsyncMock(), "n", AsyncMock(), tmp_path, AsyncMock(return_value=["peer"]), fetch, AsyncMock())
     with pytest.raises(AgentError, match="peer: it sent over 20,000 bytes"):
-        await images._copy_from_peer(Entry("r.io/web:1", "sha256:1", 1000), [])
+        await copy_image(AsyncMock(), tmp_path, ["peer"], fetch, Entry("r.io/web:1", "sha256:1", 1000))
     assert len(pieces) == 21 and not list(tmp_path.iterdir())
 
 
@@ -165,7 +166,7 @@ async def test_each_image_is_fetched_once_and_a_failure_costs_only_that_image(
     async def fetch(_peer: str, digest: str) -> AsyncIterator[bytes]:
         fetched.append(digest)
         stalls = digest == listed[1].digest
-        monkeypatch.setattr("knarr.agent.images.sync.STALL_SECONDS", 0.05 if stalls else 600.0)
+        monkeypatch.setattr("knarr.agent.images.peers.STALL_SECONDS", 0.05 if stalls else 600.0)
         yield archives[digest]
         if stalls:
             await asyncio.Event().wait()

@@ -11,8 +11,10 @@ from urllib.parse import urlsplit
 
 import pytest
 from knarr.agent import AgentError, node_config
-from knarr.agent.images import sync, sync_status
-from knarr.agent.images.sync import Entry, LoadedImages, load_times, loaded_image_ids, node_server_url
+from knarr.agent.images import peers, sync, sync_status
+from knarr.agent.images.image_list import Entry, load_times
+from knarr.agent.images.peers import node_server_url
+from knarr.agent.images.sync import LoadedImages, loaded_image_ids
 from knarr.agent.images.sync_status import ANNOTATION, Transfer, TransferReporter, transfers_of
 from knarr.agent.runtime import RuntimeCallError
 from knarr.client import ApiError, Connection, NotFound
@@ -35,10 +37,10 @@ class Node:
         self.store.remove.side_effect = self.stored.pop
         self.store.tag.side_effect = lambda name, new: self.stored.update({new: self.stored[name]})
         self.store.load.side_effect = lambda path: self.stored.update([path.read_text().split()])
-        peers = AsyncMock(side_effect=lambda _entries: list(self.offered))
+        sources = AsyncMock(side_effect=lambda _entries: list(self.offered))
         report = AsyncMock(side_effect=lambda images: self.reports.append(list(images)))
-        self.images = LoadedImages(AsyncMock(), "n", self.store, directory / "agent", peers, self._fetch, report)
-        monkeypatch.setattr(sync, "verify", lambda path, *_: path.read_text().split()[0])
+        self.images = LoadedImages(AsyncMock(), "n", self.store, directory / "agent", sources, self._fetch, report)
+        monkeypatch.setattr(peers, "verify", lambda path, *_: path.read_text().split()[0])
         monkeypatch.setattr(sync, "write_atomic", Mock(side_effect=lambda path, data: path.write_bytes(data)))
         monkeypatch.setattr(sync, "Informer", lambda *_, **__: AsyncMock())
 
@@ -121,9 +123,7 @@ async def test_an_image_that_docker_knows_by_another_digest_is_not_fetched_again
 async def test_a_second_name_of_a_local_image_is_only_tagged(node):
     node.stored[WEB.name] = WEB.digest
     node.list(WEB, WEB._replace(name="r.io/web:2"))
-    node.images._changed.clear()
     assert await node.images._reconcile() and node.stored["r.io/web:2"] == WEB.digest
-    assert await node.images._changed.wait(0)
     assert await node.follow(WEB)
     node.store.remove_unnamed.assert_not_called()
 
@@ -176,7 +176,7 @@ async def test_only_listed_images_are_served_and_to_a_few_nodes_at_a_time(node):
     for digest in (DB.digest, "sha256:p"):
         with pytest.raises(LookupError, match="does not have the image"):
             await node.images.export(digest)
-    streams = [await node.images.export(WEB.digest) for _ in range(sync.EXPORTS_MAX)]
+    streams = [await node.images.export(WEB.digest) for _ in range(peers.EXPORTS_MAX)]
     assert {await anext(each) for each in streams} == {WEB.name.encode()}
     with pytest.raises(ValueError, match="too many nodes"):
         await node.images.export(WEB.digest)
@@ -227,20 +227,19 @@ async def test_a_download_in_small_pieces_is_written_in_few_calls(tmp_path, monk
             yield piece
 
     monkeypatch.setattr(asyncio, "to_thread", Mock(wraps=asyncio.to_thread))
-    images = LoadedImages(AsyncMock(), "n", AsyncMock(), tmp_path, AsyncMock(), fetch, AsyncMock())
-    await images._download("peer", WEB, tmp_path / "archive")
+    await peers.download(fetch, "peer", WEB, tmp_path / "archive")
     assert (tmp_path / "archive").read_bytes() == b"".join(pieces) and asyncio.to_thread.call_count < 10
 
 
 async def test_images_are_fetched_directly_from_the_servers_of_other_nodes(monkeypatch):
-    async def stream(path, accept):
+    async def stream(path, params, accept):
         yield path.encode()
 
     client = MagicMock()
     client.return_value.__aenter__.return_value.stream = stream
     own = Connection(("https://master",), server_name="kubernetes", proxy="http://proxy")
-    monkeypatch.setattr(sync, "HttpClient", client)
-    monkeypatch.setattr(sync, "load_kubeconfig", lambda _path: own)
+    monkeypatch.setattr(peers, "HttpClient", client)
+    monkeypatch.setattr(peers, "load_kubeconfig", lambda _path: own)
     monkeypatch.setattr(sync, "store_of", Mock())
     nodes = [node_object("n", "10.0.0.1"), node_object("a", "fd00::2"), node_object("b", "10.0.0.3", 0)]
     reader = Mock(list=AsyncMock(return_value={"items": nodes}))
@@ -267,8 +266,8 @@ async def test_transfers_are_published_only_when_they_change(monkeypatch):
     running = asyncio.create_task(reporter.run())
     assert await published() == [None]
     reporter.failed("web", "x" * 1000)
-    with reporter.attempt("web"):
-        reporter.step = "unpacking"
+    with reporter.attempt("web") as set_step:
+        set_step("unpacking")
         now += 12
         assert await published() == [{"web": Transfer("unpacking", 12, "x" * 500)}]
     client.patch.side_effect = [ApiError(500, "", "no master"), None]

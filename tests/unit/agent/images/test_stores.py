@@ -74,7 +74,7 @@ class Containerd:
         self._find(self.views, key)
         del self.views[key]
 
-    async def load(self, _archive, _progress):
+    async def load(self, _archive, _progress, scratch_dir):
         return [SimpleNamespace(name=WEB, digest="manifest")]
 
     async def image(self, name):
@@ -293,7 +293,7 @@ async def test_a_damaged_export_leaves_nothing(docker, tmp_path, archive):
 async def test_the_unpacking_is_told_when_no_pod_waits_any_more(docker, tmp_path, monkeypatch):
     loop, began = asyncio.get_running_loop(), asyncio.Future()
 
-    def unpack(_archive, _root, cancelled):
+    def unpack(_archive, _root, cancelled, _is_flat):
         loop.call_soon_threadsafe(began.set_result, cancelled)
         cancelled.wait(60)
 

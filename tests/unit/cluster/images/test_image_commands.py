@@ -14,10 +14,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr.agent import AgentError
-from knarr.agent.images.sync import LIST, NAMESPACE, Entry, entries
+from knarr.agent.images.image_list import Entry, entries
 from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.cluster import builder_copies, image_builders, images
 from knarr.cluster.image_builders import Recipe
+from knarr.conventions.loaded_images import LIST, NAMESPACE
 
 from tests.support.memory_api import MemoryApi
 from tests.unit.cluster.host_fakes import Overlay, api_error, new_master, new_node, refused, write_files
@@ -141,6 +142,7 @@ def builders(host, tmp_path, monkeypatch):
         yield b"ker!"
 
     made.docker.export = export
+    made.docker.image_id.return_value = "sha256:1"
     monkeypatch.delenv("DOCKER_HOST", raising=False)
     for module in (image_builders, builder_copies):
         monkeypatch.setattr(module, "subprocess", Overlay(subprocess, run=run, Popen=popen))
@@ -181,11 +183,11 @@ def test_a_build_is_loaded_and_old_copies_are_removed(host, builders, tmp_path, 
         ({"buildah"}, "web:1", "buildah failed"),
     ],
 )
-def test_a_build_that_cannot_work_loads_nothing(host, builders, tmp_path, said, installed, name, message):
+def test_a_build_that_cannot_work_loads_nothing(host, builders, tmp_path, said, capsys, installed, name, message):
     builders.installed, builders.status = installed, 1
     with refused(message):
         image_builders.build(host.config, Recipe(str(tmp_path)), name, (), said)
-    assert not host.archives and host.stderr.getvalue() == "its output" * (message == "buildah failed")
+    assert not host.archives and capsys.readouterr().err == "its output" * (message == "buildah failed")
 
 
 @pytest.mark.parametrize(
@@ -193,13 +195,13 @@ def test_a_build_that_cannot_work_loads_nothing(host, builders, tmp_path, said, 
     [({"engine", "docker"}, b"", 1), ({"buildah"}, b"", 1), ({"buildah"}, b"internal error: history lists 0", 2)],
 )
 def test_an_image_named_by_its_content_is_loaded_only_if_a_node_lacks_it(
-    host, builders, tmp_path, said, installed, cache_error, builds
+    host, builders, tmp_path, said, capsys, installed, cache_error, builds
 ):
     builders.installed = installed
     builders.cache_error = cache_error
     assert image_builders.build_by_content(host.config, Recipe(str(tmp_path)), "web", said) == "web:1"
     assert [each.split()[1] for each in builders.commands[: builds + 1]] == [*["build"] * builds, "tag"]
-    assert ("without its cache" in said.text) == bool(cache_error) and not host.stderr.getvalue()
+    assert ("without its cache" in said.text) == bool(cache_error) and not capsys.readouterr().err
     image_builders.build_by_content(host.config, Recipe(str(tmp_path)), "web", said)
     for name in ("off", "hollow"):
         host.client.remove(NODES, name)
@@ -207,13 +209,26 @@ def test_an_image_named_by_its_content_is_loaded_only_if_a_node_lacks_it(
     assert len(host.archives) == 2
 
 
-def test_a_failed_build_by_content_shows_the_builders_output(host, builders, tmp_path, said):
+def test_a_build_for_a_release_waits_for_no_node(host, builders, tmp_path, said):
+    builders.installed = {"engine", "docker"}
+    host.client.store(NODES, node("slow"))
+    image_builders.build_by_content(host.config, Recipe(str(tmp_path)), "web", said)
+    assert listed(host) == [WEB] and builders.commands[:3] == ["docker build", "docker tag", "docker rmi"]
+
+
+def test_a_load_does_not_wait_for_a_cordoned_node(host, said):
+    host.client.store(NODES, node("drained") | {"spec": {"unschedulable": True}})
+    images.load(host.config, "-", (), said)
+    assert said[-1] == "not waiting for the cordoned drained"
+
+
+def test_a_failed_build_by_content_shows_the_builders_output(host, builders, tmp_path, said, capsys):
     builders.installed = {"buildah"}
     builders.cache_error = b"no such file"
     for name, message in (("Web", "is not a name for an image"), ("web", "buildah failed")):
         with refused(message):
             image_builders.build_by_content(host.config, Recipe(str(tmp_path)), name, said)
-    assert host.stderr.getvalue() == "no such file"
+    assert capsys.readouterr().err == "no such file"
 
 
 def test_only_a_local_docker_that_runs_is_used(host, builders, said, monkeypatch):

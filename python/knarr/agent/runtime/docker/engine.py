@@ -9,7 +9,7 @@ import re
 import struct
 import tomllib
 from collections.abc import AsyncIterator, Mapping
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
@@ -29,6 +29,7 @@ API = (1, 41)
 CALL_SECONDS = 120.0
 LINE_BYTES_MAX = 1 << 20
 STDOUT, STDERR = 1, 2
+_NO_COMMAND = ["knarr-has-no-command"]
 
 
 class EngineTooOld(RuntimeCallError):
@@ -42,6 +43,7 @@ class Engine:
         self.path = (endpoint or SOCKET).removeprefix("unix://")
         self._session: aiohttp.ClientSession | None = None
         self._version = ""
+        self._configs: dict[str, dict[str, Any]] = {}  # by id, for the images that Docker describes as empty
 
     async def close(self) -> None:
         if self._session is not None:
@@ -140,6 +142,36 @@ class Engine:
         repository, _, tag = new_name.rpartition(":")
         await self.call("POST", f"/images/{quote_image_name(name)}/tag", {"repo": repository, "tag": tag})
 
+    async def describe_image(self, name: str) -> dict[str, Any]:
+        """Inspect an image.
+
+        Before 29.1.2, Docker with the containerd image store describes an image as empty if it had one of the layers in
+        another compression. `Architecture` is then empty, and `Config` is taken from a container of the image.
+        """
+        found: dict[str, Any] = await self.call("GET", f"/images/{quote_image_name(name)}/json")
+        if found.get("Architecture") != "":
+            return found
+        if found["Id"] not in self._configs:
+            async with self.unstarted_container(found["Id"]) as container:
+                config = (await self.call("GET", f"/containers/{container}/json"))["Config"]
+            self._configs[found["Id"]] = config | ({"Cmd": None} if config.get("Cmd") == _NO_COMMAND else {})
+        return found | {"Config": self._configs[found["Id"]]}
+
+    @asynccontextmanager
+    async def unstarted_container(self, image_id: str) -> AsyncIterator[str]:
+        """Create a container that only serves to look at its image. Yields the container's id."""
+        body = {"Image": image_id, "HostConfig": {"NetworkMode": "none"}}
+        try:
+            created = await self.call("POST", "/containers/create", body=body)
+        except RuntimeCallError as error:
+            if "no command specified" not in str(error).lower():
+                raise
+            created = await self.call("POST", "/containers/create", body=body | {"Cmd": _NO_COMMAND})
+        try:
+            yield created["Id"]
+        finally:
+            await self.call("DELETE", f"/containers/{created['Id']}", {"v": "1"})
+
     async def hijack(self, path: str, query: Mapping[str, Any] | None = None, body: Any = None) -> Connection:
         """Send a request, and upgrade its connection to the streams of a process."""
         data = b"" if body is None else json.dumps(body).encode()
@@ -185,13 +217,17 @@ class Engine:
         return "" if path == "/info" else self._version
 
 
+def has_containerd_store(info: Mapping[str, Any]) -> bool:
+    return ["driver-type", "io.containerd.snapshotter.v1"] in (info.get("DriverStatus") or ())
+
+
 def image_directory(info: Mapping[str, Any]) -> str:
     """The directory of Docker's images.
 
     With the containerd image store, images are in containerd's root, whatever Docker's `data-root` is.
     """
     root: str = info["DockerRootDir"]
-    if ["driver-type", "io.containerd.snapshotter.v1"] not in (info.get("DriverStatus") or ()):
+    if not has_containerd_store(info):
         return root
     # If Docker has started containerd itself, the configuration is beside the socket.
     socket = Path((info.get("Containerd") or {}).get("Address") or "/run/docker/containerd/containerd.sock")

@@ -24,17 +24,20 @@ class Pulls:
         self._engine = engine
         self._change_count = 0  # counts the changes of all pulls
 
-    async def run(self, reference: str, auth: Mapping[str, str] | None) -> None:
+    async def run(self, reference: str, auth: Mapping[str, str] | None) -> str:
+        """Pull an image, and return the digest that the registry has sent for it."""
         login = base64.urlsafe_b64encode(json.dumps(dict(auth or {})).encode()).decode()
         query, headers = {"fromImage": reference}, {"X-Registry-Auth": login}
         layers: dict[str, tuple[str, object]] = {}  # the status and the byte count by id
-        change_count = 0
+        change_count, digest = 0, ""
 
         async def pull() -> None:
-            nonlocal change_count
+            nonlocal change_count, digest
             async for line in self._engine.lines("POST", "/images/create", query, None, headers):
                 raise_reported_error(line)
                 state = line.get("status") or "", (line.get("progressDetail") or {}).get("current")
+                if state[0].startswith("Digest: "):
+                    digest = state[0].removeprefix("Digest: ")
                 # With the containerd image store, Docker repeats a line while nothing happens.
                 if "progressDetail" in line and layers.get(line.get("id")) != state:
                     layers[line.get("id")] = state
@@ -53,3 +56,4 @@ class Pulls:
                 if re.search(pattern, str(error)):
                     raise RuntimeCallError(f"{error} (hint: {hint}, and restart Docker)") from None
             raise
+        return digest

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import logging
 import os
 import socket
@@ -20,7 +19,6 @@ from typing import Any
 
 from knarr.containerd import full_name
 from knarr.kits.system import netns, process
-from knarr.kits.system.paths import write_atomic
 from knarr.network.family import family_of
 
 from .. import (
@@ -40,13 +38,13 @@ from .. import (
     ignore_not_found,
 )
 from ..commands import Commands, Request
-from ..disk import read_state
 from ..image_names import digest_name
 from ..pull_watch import PullStalled
 from . import convert
 from .convert import CONTAINER, KIND, SANDBOX, Machine
 from .engine import CALL_SECONDS, STDOUT, Connection, Engine, quote_image_name
 from .plugins import Plugins
+from .pulled_images import PulledImages
 from .pulls import Pulls
 from .streams import EXEC_FAILED_PREFIX, Process, StreamingServer, forward_ports, run_command
 from .unified import apply_unified
@@ -83,7 +81,7 @@ class DockerRuntime:
         self._engine, self._plugins, self._pause = engine, plugins, pause
         self._mirrors, self._machine = mirrors, machine
         self._mirrored_path = mirrored_path
-        self._pulled_ids_file = folder / "pulled.json"
+        self._pulled = PulledImages(folder)
         self._pulls = Pulls(engine)
         self._streams = StreamingServer()
         self._commands = Commands()
@@ -403,18 +401,15 @@ class DockerRuntime:
 
     async def image(self, reference: str) -> Image | None:
         with ignore_not_found():
-            found = await self._engine.call("GET", f"/images/{quote_image_name(reference)}/json")
-            return convert.image(found, found["Id"] not in self._pulled_image_ids())
+            found = await self._engine.describe_image(reference)
+            return convert.image(found, found["Id"] not in self._pulled.ids())
         return None
 
     async def images(self) -> Sequence[Image]:
-        own = self._pulled_image_ids()
+        own = self._pulled.ids()
         listed = {each["Id"]: each for each in await self._engine.call("GET", "/images/json")}
         self._images_by_id = {image_id: image for image_id, image in self._images_by_id.items() if image_id in listed}
         return [convert.image(each, image_id not in own) for image_id, each in listed.items()]
-
-    def _pulled_image_ids(self) -> set[str]:
-        return set(read_state(self._pulled_ids_file) or ())
 
     async def _image_reference(self, image_id: str, requested: str) -> str:
         """Return an image's digest in the repository of `requested`, or its id if it has none."""
@@ -425,8 +420,7 @@ class DockerRuntime:
     async def pull_image(self, reference: str, auth: Mapping[str, str] | None, sandbox: SandboxSpec) -> str:
         before = await self.image(reference)
         try:
-            if not await self._pull_from_mirror(reference):
-                await self._pulls.run(reference, auth)
+            digest = "" if await self._pull_from_mirror(reference) else await self._pulls.run(reference, auth)
             found = await self.image(reference)
         except PullStalled:
             raise
@@ -436,8 +430,9 @@ class DockerRuntime:
             raise ImagePullError(f"Docker pulled {reference}, but does not have it")
         if before is None or before.id != found.id:
             await self._engine.flush_images()
-            self._pulled_ids_file.parent.mkdir(parents=True, exist_ok=True)
-            write_atomic(self._pulled_ids_file, json.dumps(sorted({*self._pulled_image_ids(), found.id})).encode())
+            self._pulled.add(found.id)
+        if digest and "@" not in reference:
+            self._pulled.set_digest(full_name(reference), digest, found.id)
         self._images_by_id.pop(found.id, None)
         return found.id
 
@@ -474,7 +469,7 @@ class DockerRuntime:
         for name in found.tags or (found.id,):
             await self._engine.call("DELETE", f"/images/{quote_image_name(name)}")
         if not found.pinned:
-            write_atomic(self._pulled_ids_file, json.dumps(sorted(self._pulled_image_ids() - {found.id})).encode())
+            self._pulled.remove(found.id)
 
     async def image_filesystem(self) -> Filesystem | None:
         folder = await self._engine.image_directory()
