@@ -24,7 +24,8 @@ from .pressure import HOG_FRACTION, NEGLIGIBLE_FRACTION, SYSTEM_NAMESPACE, Names
 CLEANUP_ANNOTATION = "knarr.dev/frees-disk-space"
 BEYOND_SHARE = PodCause.DISK_SHARE.message("the namespace has used up its share of this node's disk")
 CURE = (
-    "delete claims or files, or have the disk enlarged. To reach the files, mount the claim in a separate pod that"
+    "delete claims or files, or have the disk enlarged. A deleted claim frees its space after an hour, or with"
+    " `knarr volume purge`. To reach the files, mount the claim in a separate pod that"
     f" writes nothing and has the annotation {CLEANUP_ANNOTATION}=true"
 )
 FLOOR_FRACTION = 0.2

@@ -112,7 +112,8 @@ class SourceChoice:
         """
         message = f"a bin may have newer data: {self._silent_nodes}"
         if self._volume is None or name_of(self._volume) in self._inventory.claimed:
-            raise Refusal(message, f"wait for that node, or take {source} with --from {source.short_id}")
+            hint = f"wait for that node. To take that data, although it may be older, use --from {source.short_id}"
+            raise Refusal(f"{message}. The newest that can be read is {source}", hint)
         self.warnings.append(message)
 
     async def _read_backups(self, local_sources: Sequence[Source]) -> None:
