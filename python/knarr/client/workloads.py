@@ -7,22 +7,27 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from knarr.client.errors import Expired, InputError
+from knarr.client.dead_ends import why_no_pod_comes
+from knarr.client.errors import ApiError, Expired, InputError
 from knarr.client.http import HttpClient
-from knarr.client.outages import RETRY_SECONDS, retry_read
-from knarr.client.protocol import Object
+from knarr.client.outages import RETRY_SECONDS, is_outage, retry_read
+from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS
 from knarr.client.watch import watch_changes
+from knarr.client.workload_resources import workload_resources
 from knarr.conventions.workload_kinds import SELECTOR_KINDS
+from knarr.kits.objects import labels_of
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.values import selector_text
 
 #: The annotation that names the container to use if the user names none.
 DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
+
+#: While a command waits for a pod, it looks this often whether one can still come.
+_RECHECK_SECONDS: Final = 2.0
 
 PodSortKey = Callable[[Object], Any]
 """The sort key of a pod. The first pod is chosen."""
@@ -92,27 +97,63 @@ def container_ports(pod: Object) -> Iterator[Object]:
 # ---- pods ----
 
 
-async def selected_pods(
-    http: HttpClient, namespace: str, selector: str, order: PodSortKey, seconds: float, *, wait: bool = True
-) -> list[Object]:
-    """The pods that a selector matches, the best one first.
+class NoPod(Exception):
+    """A workload or Service has no pod, and will not get one. The message follows the name of `owner`."""
 
-    wait: wait until a pod matches; empty if the time runs out.
+    def __init__(self, why: str, owner: Object) -> None:
+        super().__init__(why, owner)
+        self.why = why
+        self.owner = owner  # in its last state
+
+
+async def pods_of_owner(
+    http: HttpClient, resource: Resource, owner: Object, order: PodSortKey, seconds: float
+) -> list[Object]:
+    """The pods of a workload or Service, the best one first. Waits for a pod while one can come.
+
+    Returns [] if the time runs out. Raises NoPod, InputError if the object has no selector, and ApiError.
     """
     deadline = time.monotonic() + seconds
-    while True:
-        listed = await retry_read(http.wire, partial(http.list, PODS, namespace, label_selector=selector), deadline)
-        if listed["items"] or not wait:
-            return sorted(listed["items"], key=order)
+    selector = selector_of(owner)
+    namespace, name = owner["metadata"]["namespace"], owner["metadata"]["name"]
+    list_pods = partial(http.list, PODS, namespace, label_selector=selector)
+    listed = await retry_read(http.wire, list_pods, deadline)
+    while not listed["items"]:
+        if why := await _why_no_backend(http, owner) if owner["kind"] == "Service" else why_no_pod_comes(owner):
+            raise NoPod(why, owner)
         revision = listed["metadata"]["resourceVersion"]
-        with suppress(Expired):  # A restarted server may lack the changes since the list. Then list again.
-            async for event in watch_changes(http, PODS, namespace, revision, labels=selector, deadline=deadline):
+        recheck_at = min(deadline, time.monotonic() + _RECHECK_SECONDS)
+        try:
+            async for event in watch_changes(http, PODS, namespace, revision, labels=selector, deadline=recheck_at):
                 if event.type != "DELETED":
                     return [event.object]
-            return []
+        except ApiError as error:  # A restarted server may lack the changes since the list. Then list again.
+            if not isinstance(error, Expired) and not is_outage(error):
+                raise
+            await http.wire.sleep(RETRY_SECONDS)
         if time.monotonic() >= deadline:
             return []
-        await http.wire.sleep(RETRY_SECONDS)
+        # Read the owner first. Otherwise a Job could get its pod and finish after the list.
+        owner = await retry_read(http.wire, partial(http.get, resource, name, namespace), deadline)
+        listed = await retry_read(http.wire, list_pods, deadline)
+    return sorted(listed["items"], key=order)
+
+
+async def _why_no_backend(http: HttpClient, service: Object) -> str:
+    """Why a Service will not get a pod: it selects some workloads, and none of them will get one."""
+    selector = service["spec"]["selector"]
+    reasons = []
+    for resource in workload_resources(("Deployment", "StatefulSet", "DaemonSet", "Job")):
+        try:
+            listed = await http.list(resource, service["metadata"]["namespace"])
+        except ApiError:  # Without this knowledge a pod may still come, so the caller goes on waiting.
+            return ""
+        for workload in listed["items"]:
+            if selector.items() <= labels_of(workload["spec"]["template"]).items():
+                if not (why := why_no_pod_comes({**workload, "kind": resource.kind})):
+                    return ""
+                reasons.append(f"selects {resource.kind} {workload['metadata']['name']}, which {why}")
+    return next(iter(reasons), "")
 
 
 def selector_of(item: Object) -> str:

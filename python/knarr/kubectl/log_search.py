@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from knarr.client.errors import Forbidden, NotFound
 from knarr.client.log_search import LogLine, LogNotice, PartialResult, pod_or_workload, search, to_unix_nanoseconds
 from knarr.client.protocol import Resource
 from knarr.client.wire import iterate_blocking
@@ -15,7 +16,7 @@ from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.log_context import with_context
 from knarr.kubectl.remote.streams import write_unbuffered
-from knarr.kubectl.session import Session
+from knarr.kubectl.session import Object, Session
 from knarr.logs.query import COMPONENTS, LogQuery
 
 #: Any of these flags turns the command into a search.
@@ -82,6 +83,34 @@ def run_search(session: Session, line: Line) -> None:
         raise CommandError(str(partial)) from None
     except KeyboardInterrupt:
         raise Exit(1) from None  # like kubectl logs
+
+
+def print_stored_log(session: Session, workload: Object, container: str, notice: str) -> bool:
+    """Print the stored log of a workload, after a notice. Returns False if there is none. Raises CommandError."""
+    flags, meta = session.flags, workload["metadata"]
+    # An earlier workload may have had the same name.
+    created = to_unix_nanoseconds("creationTimestamp", meta["creationTimestamp"]) or 0
+    query = LogQuery(
+        namespace=meta["namespace"],
+        workload=f"{workload['kind']}/{meta['name']}",
+        container=container,
+        since=max(created, to_unix_nanoseconds("--since-time", flags.since_time or flags.since or None) or 0),
+        tail=None if flags.tail == -1 else flags.tail,
+    )
+    printer = _SearchResultPrinter(session, query, terminal=sys.stdout.isatty())
+    try:
+        for item in iterate_blocking(search(session.http, query)):
+            if isinstance(item, LogNotice):
+                session.warn(f"Warning: {item}")
+                continue
+            if not printer.has_printed:
+                session.warn(notice)
+            printer.print(item)
+    except NotFound, Forbidden:  # The server stores no logs, or this user may not search them.
+        return False
+    except PartialResult as partial:
+        raise CommandError(str(partial)) from None
+    return printer.has_printed
 
 
 def _explain_empty_result(session: Session, query: LogQuery, resource: Resource | None) -> None:

@@ -15,6 +15,7 @@ from knarr._arguments import is_text, wrong_shape
 from knarr.client import workloads
 from knarr.client.containers.log_follower import LogFollower, LogRequest
 from knarr.client.containers.remote import Session, open_session, timing_out
+from knarr.client.dead_ends import job_failure
 from knarr.client.errors import Forbidden
 from knarr.client.http import HttpClient
 from knarr.client.resources import PODS
@@ -23,12 +24,12 @@ from knarr.sdk.kinds import Kinds, Target
 from knarr.sdk.objects import InputError
 from knarr.sdk.signatures import ExecOptions
 from knarr.sdk.streams import Command, Logs
-from knarr.sdk.wait import WaitTimeout, error_for_ended_job
+from knarr.sdk.wait import JobFailed, WaitTimeout
 
 if TYPE_CHECKING:
     from knarr.sdk.forward import Forward
 
-_POD_SECONDS: Final = 60.0  # the wait for a workload's first pod
+_POD_SECONDS: Final = 60.0  # the wait for a workload's first pod, if the call has no timeout
 _POSITIVE_SECONDS: Final = must_be(
     "a number of seconds above 0, or None",
     lambda value: isinstance(value, int | float) and not isinstance(value, bool) and value > 0,
@@ -55,11 +56,13 @@ class Containers:
         if found.resource == PODS:
             return found, None, None
         owner = await http.get(found.resource, found.name, found.namespace)
-        labels = workloads.selector_of(owner)
-        ended = error_for_ended_job(found.resource, owner, str(found))
-        pods = await workloads.selected_pods(self._http, found.namespace, labels, order, seconds, wait=not ended)
+        try:
+            pods = await workloads.pods_of_owner(self._http, found.resource, owner, order, seconds)
+        except workloads.NoPod as error:
+            kind = JobFailed if job_failure(error.owner) else WaitTimeout
+            raise kind(f"{found} {error.why}", error.owner) from None
         if not pods:
-            raise ended or WaitTimeout(f"{found}: no pod within {seconds:g} s", owner)
+            raise WaitTimeout(f"{found}: no pod within {seconds:g} s", owner)
         return Target(PODS, found.namespace, pods[0]["metadata"]["name"]), owner, pods[0]
 
     @checked(since=SECONDS_AGO)
@@ -181,7 +184,7 @@ class Containers:
         async def start_session() -> Session:
             deadline = time.monotonic() + (timeout or math.inf)
             with timing_out(deadline):
-                found, name = await self._pod_and_container(container, namespace, pod, timeout or math.inf)
+                found, name = await self._pod_and_container(container, namespace, pod, timeout)
             path = found.resource.path(found.namespace, found.name, subresource)
             interactive = stdin not in (None, False)
             return await open_session(self._http, path, name, words, stdin=interactive, tty=tty, deadline=deadline)
@@ -218,15 +221,15 @@ class Containers:
         await copy_files(self._http, partial(self._pod_and_container, container, namespace), source, to)
 
     async def _pod_and_container(
-        self, container: str, namespace: str | None, pod: Any, seconds: float = math.inf
+        self, container: str, namespace: str | None, pod: Any, seconds: float | None = None
     ) -> tuple[Target, str]:
         """Resolve a target to a pod and a container.
 
         seconds: the limit for each request, and for the wait for a workload's first pod.
         """
         http = copy.copy(self._http)
-        http.timeout_seconds = min(http.timeout_seconds, seconds)
-        found, _, chosen = await self._resolve_pod(pod, namespace, http=http, seconds=min(seconds, _POD_SECONDS))
+        http.timeout_seconds = min(http.timeout_seconds, seconds or math.inf)
+        found, _, chosen = await self._resolve_pod(pod, namespace, http=http, seconds=seconds or _POD_SECONDS)
         if chosen is None and not container:
             chosen = await _read_pod(http, found)
         return found, _choose_container(container, chosen)

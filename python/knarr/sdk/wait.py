@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from knarr.client.conditions import Predicate, parse_condition
+from knarr.client.dead_ends import why_cannot_start
 from knarr.client.errors import InputError
 from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Resource
@@ -49,7 +50,7 @@ def default_condition(resource: Resource) -> str:
 
 
 def check_reachable(resource: Resource, item: Mapping[str, Any], condition: Condition, title: str) -> None:
-    """Raise JobFailed or WaitTimeout if a Job or Pod has ended, and so will never have the condition."""
+    """Raise JobFailed or WaitTimeout if a Job or Pod will never have the condition."""
     if not isinstance(condition, str):
         return
     status = item.get("status") or {}
@@ -61,14 +62,12 @@ def check_reachable(resource: Resource, item: Mapping[str, Any], condition: Cond
             raise WaitTimeout(f"{title} is complete, so it will never have {condition}", item)
         case "pods", "condition=ready" if status.get("phase") in ("Succeeded", "Failed"):
             raise WaitTimeout(f"{title} has the phase {status['phase']}, so it will never have {condition}", item)
-
-
-def error_for_ended_job(resource: Resource, item: Mapping[str, Any], title: str) -> WaitTimeout | None:
-    """The error to raise if a finished Job has no pod. None for any other object, which may still get a pod."""
-    reached = _true_conditions(item) if resource.group_resource == "jobs.batch" else {}
-    if "Failed" in reached:
-        return JobFailed(f"{title} has no pod, and {_describe_failure(reached['Failed'])}", item)
-    return WaitTimeout(f"{title} is complete, and has no pod any more", item) if "Complete" in reached else None
+        case "pods", "condition=ready":
+            for name in (each["name"] for each in item["spec"]["containers"]):
+                if why := why_cannot_start(item, name):
+                    raise WaitTimeout(
+                        f"{title} will never have {condition}: container {name} cannot start: {why}", item
+                    )
 
 
 def _true_conditions(item: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:

@@ -196,6 +196,19 @@ async def test_a_container_that_cannot_start_gives_the_nodes_error():
     assert elapsed() == 30.5
 
 
+@pytest.mark.parametrize("statuses", ["containerStatuses", "initContainerStatuses"])
+@on_jumping_clock
+async def test_an_invalid_image_name_ends_the_wait_at_once(statuses):
+    node = Node(status={"state": {"waiting": {"reason": "PodInitializing"}}})
+    pod = node.pod()
+    name = "c" if statuses == "containerStatuses" else "init"
+    pod["status"][statuses] = [{"name": name, "state": {"waiting": {"reason": "InvalidImageName"}}}]
+    node.pod = lambda: pod
+    with pytest.raises(BadRequest, match="InvalidImageName"):
+        await follow(node)
+    assert elapsed() == 0
+
+
 @on_jumping_clock
 async def test_the_error_of_a_container_that_cannot_start_has_the_cause():
     node = Node(status={"state": {"waiting": {"reason": "CreateContainerConfigError", "message": "no secret"}}})

@@ -10,10 +10,13 @@ from knarr.client import watch, workloads
 from knarr.client.errors import ApiError, ConnectionFailed, Expired, Forbidden, NotFound
 from knarr.client.protocol import WatchEvent
 from knarr.client.resources import PODS
+from knarr.client.workload_resources import workload_resources
 
 from tests.support.jumping_clock import UPTIME, elapsed, on_jumping_clock
 
 DOWN = ConnectionFailed("down")
+(JOBS,) = workload_resources(["Job"])
+JOB = {"kind": "Job", "metadata": {"namespace": "n", "name": "j"}, "spec": {"selector": {"matchLabels": {"a": "b"}}}}
 
 
 def pod(revision):
@@ -28,13 +31,16 @@ class Server:
     """Each watch is a list of events, errors and seconds of silence. Further watches are silent until they end."""
 
     wire = asyncio
+    job = JOB
 
     def __init__(self, *watches, listed=()):
         self.watches = list(watches)
         self.listed = list(listed)
         self.requests = []
 
-    async def get(self, *_):
+    async def get(self, resource, *_):
+        if resource == JOBS:
+            return self.job
         raise NotFound(404, "NotFound", "missing")
 
     async def list(self, *_, **__):
@@ -100,7 +106,7 @@ async def test_a_wait_that_begins_during_an_outage_survives_it():
     server = Restarting(listed=[pod(2)])
     assert await anext(watch.watch_object(server, PODS, "n", "a")) == pod(2)
     await asyncio.sleep(80)
-    assert await workloads.selected_pods(server, "n", "a=b", len, 60) == [pod(2)]
+    assert await workloads.pods_of_owner(server, JOBS, JOB, len, 60) == [pod(2)]
 
 
 @on_jumping_clock
@@ -134,5 +140,14 @@ async def test_a_missing_object_is_watched_until_the_time_is_up(watches, listed,
 )
 @on_jumping_clock
 async def test_a_workloads_pods_are_sorted_or_awaited(server, expected):
-    pods = await workloads.selected_pods(server(), "n", "a=b", lambda each: each["metadata"]["resourceVersion"], 5)
+    pods = await workloads.pods_of_owner(server(), JOBS, JOB, lambda each: each["metadata"]["resourceVersion"], 5)
     assert (pods, elapsed()) == expected
+
+
+@on_jumping_clock
+async def test_the_wait_for_a_pod_ends_when_none_can_come_any_more():
+    server = Server()
+    server.job = JOB | {"status": {"conditions": [{"type": "Failed", "status": "True", "reason": "DeadlineExceeded"}]}}
+    with pytest.raises(workloads.NoPod, match="has failed: DeadlineExceeded"):
+        await workloads.pods_of_owner(server, JOBS, JOB, len, 60)
+    assert elapsed() == 2

@@ -197,3 +197,16 @@ def test_context_lines_surround_each_match_once(server, logs):
 
     server.add("a", respond)
     assert logs("--grep x -C 1")[1].replace(b"\n", b" ") == b"a2 a3 a4 a5 a6 a7 a8 -- a10 a11 a12 "
+
+
+def test_a_finished_job_without_pods_gets_its_stored_log(server, logs):
+    client = server.cluster.client
+    spec = {"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "task", "image": "i"}]}}}
+    job = client.create({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "nightly"}, "spec": spec})
+    failure = [{"type": each, "status": "True", "reason": "Limit"} for each in ("FailureTarget", "Failed")]
+    client.patch(job, {"status": {"conditions": failure, "startTime": TIME}}, subresource="status")
+    created = parse_nanoseconds(job.metadata.creationTimestamp)
+    node = server.add("a", stored(line("a", 0, "the reason", time=job.metadata.creationTimestamp)))
+    notice = "job.batch/nightly has no pod, and has failed: Limit; this is its stored log\n"
+    assert logs("job/nightly") == (0, b"the reason\n", notice)
+    assert node.queries[0] == LogQuery(namespace="default", workload="Job/nightly", container="task", since=created)

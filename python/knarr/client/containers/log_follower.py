@@ -18,6 +18,7 @@ from functools import partial
 from typing import Final, cast
 
 from knarr.client.containers.log_position import LogPosition, stamp_of, without_stamp
+from knarr.client.dead_ends import container_status, why_cannot_start
 from knarr.client.errors import ApiError, BadRequest, Forbidden, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.log_search import LogNotice
@@ -26,7 +27,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import PODS
 from knarr.client.watch import watch_object
 from knarr.client.workloads import container_named
-from knarr.kits.objects import at, has_ended
+from knarr.kits.objects import at, has_ended, is_terminating
 
 #: How long the pod's status may take to show that a container has exited.
 _STATUS_SECONDS: Final = 5.0
@@ -34,7 +35,6 @@ _STATUS_SECONDS: Final = 5.0
 _STARTING: Final = (None, "ContainerCreating", "PodInitializing")
 #: A marker for a run that the node has replaced, although the status does not say so yet.
 _REPLACED: Final = "replaced"
-_STATUS_LISTS: Final = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +86,7 @@ class LogFollower:
         if not self._request.previous and self._is_starting():
             self._tail = None  # The container has not started, so all lines will be new, and the tail does not apply.
             await self._wait_until(lambda: not self._is_starting(), math.inf)
+        self._is_deleted |= is_terminating(self._pod) and bool(self._why_cannot_start())
         while not self._is_deleted:
             self._run = self._run or (self._previous_run() if self._request.previous else self._current_run())
             try:
@@ -118,17 +119,14 @@ class LogFollower:
         A node rejects requests while it restarts, while it rotates the log, and until a container can start.
         """
         if isinstance(error, NotFound | BadRequest):
-            return bool(self._run) or not self._has_run_ended()
+            return bool(self._run) or not (self._has_run_ended() or self._why_cannot_start())
         return is_outage(error)
 
     def _with_cause(self, error: ApiError) -> ApiError:
         """Add the cause from the pod's status to an error. The node only says that a container is waiting to start."""
         if not isinstance(error, BadRequest) or self._run or self._request.previous:
             return error
-        cause = at(self._status(), "state", "waiting", "message")
-        for each in at(self._pod, "status", "initContainerStatuses") or ():
-            if not cause and (code := at(each, "state", "terminated", "exitCode")):
-                cause = f"init container {each['name']} exited with code {code}"
+        cause = self._why_cannot_start() or at(self._status(), "state", "waiting", "message")
         return BadRequest(error.code, error.reason, f"{error.message}: {cause}", error.details) if cause else error
 
     # ---- reading ----
@@ -240,8 +238,10 @@ class LogFollower:
     # ---- the pod's status ----
 
     def _status(self) -> Object:
-        statuses = (each for name in _STATUS_LISTS for each in at(self._pod, "status", name) or ())
-        return next((each for each in statuses if each["name"] == self._request.container), {})
+        return container_status(self._pod, self._request.container)
+
+    def _why_cannot_start(self) -> str:
+        return why_cannot_start(self._pod, self._request.container)
 
     def _previous_run(self) -> str:
         return at(self._status(), "lastState", "terminated", "containerID") or ""
@@ -259,7 +259,7 @@ class LogFollower:
     def _is_starting(self) -> bool:
         state = self._status().get("state") or {}
         has_started = "running" in state or "terminated" in state or self._previous_run()
-        return not has_started and not has_ended(self._pod) and at(state, "waiting", "reason") in _STARTING
+        return not has_started and not self._why_cannot_start() and at(state, "waiting", "reason") in _STARTING
 
     def _has_run_ended(self) -> bool:
         state = self._status().get("state") or {}

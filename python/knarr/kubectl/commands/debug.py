@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from knarr.client.dead_ends import container_status, has_exited
 from knarr.client.errors import NotFound
 from knarr.client.workloads import container_named
 from knarr.files.documents import documents
@@ -26,7 +27,7 @@ from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach_or_log
 from knarr.kubectl.resource.builder import FILENAME, Item
 from knarr.kubectl.resource.watch import watch_object
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import CONTAINER, fetch_targets
+from knarr.kubectl.workloads.pods import CONTAINER, check_can_start, fetch_targets
 
 _KEEP: Final = ("labels", "annotations", "liveness", "readiness", "startup", "init-containers")
 _PULL_POLICIES: Final = ("", "Always", "IfNotPresent", "Never")
@@ -211,24 +212,24 @@ def _warn_if_not_root(session: Session, pod: Object, container: Object) -> None:
 
 
 def _wait_for_container(session: Session, place: Place, container: str) -> None:
-    """Wait until the container runs or has ended. Meanwhile, print why it is waiting. Raises ApiError."""
+    """Wait until the container runs or has ended. Meanwhile, print why it is waiting. Raises ApiError, and
+    CommandError if it cannot start."""
     reported = set[str]()
     for pod in watch_object(session, place):
         if pod is None:
             raise NotFound(404, "NotFound", f'pods "{place.name}" not found')
         if _has_started(session, pod, container, reported):
             return
+        check_can_start(pod, container)
 
 
 def _has_started(session: Session, pod: Object, container: str, reported: set[str]) -> bool:
-    groups = ("initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses")
-    found = [status for group in groups for status in pod["status"].get(group) or [] if status["name"] == container]
-    state = found[0]["state"] if found else {}
+    state = container_status(pod, container).get("state") or {}
     why = (state.get("waiting") or {}).get("message") or ""
     if why and why not in reported and not session.flags.quiet:
         session.warn(f"Warning: container {container}: {why}")
         reported.add(why)
-    return "running" in state or "terminated" in state
+    return "running" in state or has_exited(pod, container)
 
 
 COMMAND = Command(

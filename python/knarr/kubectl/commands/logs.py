@@ -3,24 +3,42 @@
 from __future__ import annotations
 
 import re
+import shlex
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
 
-from knarr.client.errors import ApiError, NotFound
+from knarr.client.dead_ends import is_finished_job
+from knarr.client.errors import ApiError, BadRequest, NotFound
 from knarr.client.http import HttpClient
+from knarr.client.outages import is_outage
 from knarr.client.wire import iterate_blocking
-from knarr.client.workloads import DEFAULT_CONTAINER, container_named, first_container, logs_sort_key
+from knarr.client.workloads import (
+    DEFAULT_CONTAINER,
+    NoPod,
+    container_named,
+    default_container,
+    first_container,
+    logs_sort_key,
+)
+from knarr.kits.objects import has_ended
 from knarr.kits.text.timestamps import format_time, parse_time
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.log_search import SEARCH_FLAGS, is_search, run_search
+from knarr.kubectl.log_search import SEARCH_FLAGS, is_search, print_stored_log, run_search
 from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.resource.builder import SELECTOR, Item
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import CONTAINER, choose_container, fetch_by_name, pods_of, running_timeout_flag
+from knarr.kubectl.workloads.pods import (
+    CONTAINER,
+    check_can_start,
+    choose_container,
+    fetch_by_name,
+    pods_of,
+    running_timeout_flag,
+)
 
 _USAGE: Final = "logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]"
 _SELECTOR_TAIL: Final = 10  # the default of --tail with a selector
@@ -32,7 +50,7 @@ _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d
 class LogRequest(NamedTuple):
     """The request for one container's log, and the prefix for its lines."""
 
-    path: str
+    pod: Place
     params: dict[str, str]
     prefix: bytes
 
@@ -52,7 +70,11 @@ def _logs(session: Session, line: Line) -> None:
     item = None if flags.selector else _fetch_target(session, words[0])
     container = words[1] if len(words) == 2 else flags.container
     _validate_flags(flags, words, container)
-    found = _select_pods(session, flags.selector) if item is None else _resolve_pods(session, item, flags)
+    try:
+        found = _select_pods(session, flags.selector) if item is None else _resolve_pods(session, item, flags)
+    except NoPod as error:
+        assert item is not None
+        return _log_without_pod(session, item.place, error, container)
     logs = [log for pod in found for log in _log_requests(session, pod, container, params)]
     together = flags.follow and len(logs) > 1
     if together and len(logs) > flags.max_log_requests:
@@ -140,6 +162,21 @@ def _resolve_pods(session: Session, item: Item, flags: Flags) -> list[Object]:
     return found[:1]
 
 
+def _log_without_pod(session: Session, place: Place, missing: NoPod, container: str) -> None:
+    """Print the stored log of a finished Job. Raises CommandError if there is none, and for any other workload."""
+    flags, owner = session.flags, missing.owner
+    problem = f"{place} {missing.why}"
+    if is_finished_job(owner) and not flags.previous and not flags.limit_bytes:
+        template = {"metadata": {}} | owner["spec"]["template"]
+        chosen = "" if flags.all_containers else container or default_container(template, None)
+        if print_stored_log(session, owner, chosen, f"{problem}; this is its stored log"):
+            return
+    elif owner["kind"] != "Service" and not session.is_kubectl:
+        command = shlex.join([session.program, "logs", str(place), "-n", place.namespace, "--history"])
+        session.hints.append(f"`{command}` prints the stored logs of its earlier pods")
+    raise CommandError(problem)
+
+
 def _log_requests(session: Session, pod: Object, container: str, params: dict[str, str]) -> Iterator[LogRequest]:
     flags, name = session.flags, pod["metadata"]["name"]
     if flags.all_containers:
@@ -149,7 +186,7 @@ def _log_requests(session: Session, pod: Object, container: str, params: dict[st
     for chosen in (choose_container(pod, each, None) for each in names):
         prefix = f"[pod/{name}/{chosen}] " if flags.prefix or flags.all_pods else ""
         place = Place(session.kind("pods"), pod["metadata"]["namespace"], name)
-        yield LogRequest(place.path("log"), {"container": chosen, **params}, prefix.encode())
+        yield LogRequest(place, {"container": chosen, **params}, prefix.encode())
 
 
 def _default_container(session: Session, pod: Object) -> str:
@@ -172,16 +209,18 @@ class _LinePrinter(AbstractContextManager["_LinePrinter"]):
 
     def __init__(self, session: Session, log: LogRequest) -> None:
         self._session = session
+        self._log = log
         self._prefix = log.prefix
-        self._rest = b""
+        self._rest = bytearray()
         self._has_begun = False
         self._deadline = time.monotonic() + session.flags.pod_running_timeout
         self.is_done = False
 
     def add(self, chunk: bytes) -> None:
         self._has_begun = True
-        *lines, self._rest = (self._rest + chunk).split(b"\n")
-        if lines:
+        self._rest += chunk
+        if b"\n" in chunk:
+            *lines, self._rest = self._rest.split(b"\n")
             write_unbuffered(b"".join(self._prefix + line + b"\n" for line in lines))
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> bool:
@@ -194,12 +233,23 @@ class _LinePrinter(AbstractContextManager["_LinePrinter"]):
         if flags.ignore_errors:
             write_unbuffered(f"error: {error}\n".encode())
             return True
-        if not flags.follow or self._has_begun:
+        if not flags.follow or self._has_begun or not self._may_recover(error):
             return False
         self._session.warn(error.message)
         if time.monotonic() + _RETRY_SECONDS > self._deadline:
             raise CommandError("context deadline exceeded")
         return True
+
+    def _may_recover(self, error: ApiError) -> bool:
+        """Whether a retry may get the log. Raises CommandError if the container cannot start."""
+        if not isinstance(error, BadRequest | NotFound):
+            return is_outage(error)
+        try:
+            pod = self._session.get(self._log.pod.path())
+        except ApiError as unread:
+            return not isinstance(unread, NotFound)
+        check_can_start(pod, self._log.params["container"])
+        return not has_ended(pod)
 
 
 def _print_sequentially(session: Session, logs: list[LogRequest]) -> None:
@@ -207,7 +257,9 @@ def _print_sequentially(session: Session, logs: list[LogRequest]) -> None:
         printer = _LinePrinter(session, log)
         while True:
             with printer:
-                for chunk in iterate_blocking(session.http.stream(log.path, params=log.params, accept="*/*")):
+                for chunk in iterate_blocking(
+                    session.http.stream(log.pod.path("log"), params=log.params, accept="*/*")
+                ):
                     printer.add(chunk)
             if printer.is_done:
                 break
@@ -221,7 +273,7 @@ async def _print_concurrently(session: Session, logs: list[LogRequest]) -> None:
         printer = _LinePrinter(session, log)
         while True:
             with printer:
-                async for chunk in http.stream(log.path, params=log.params, accept="*/*"):
+                async for chunk in http.stream(log.pod.path("log"), params=log.params, accept="*/*"):
                     printer.add(chunk)
             if printer.is_done:
                 break

@@ -12,7 +12,7 @@ from typing import Final
 from knarr.client.conditions import VALUE_SEPARATOR, Predicate, parse_condition
 from knarr.client.errors import ApiError, InputError, NotFound
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, raise_all
+from knarr.kubectl.errors import CommandError, as_command_error, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import PRINT, Printer, name_of, result_printer
 from knarr.kubectl.resource.builder import (
@@ -30,6 +30,7 @@ from knarr.kubectl.resource.builder import (
 )
 from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, wait_until_gone, watch_object
 from knarr.kubectl.session import Object, Place, Session
+from knarr.sdk.wait import WaitTimeout, check_reachable
 
 _POLL_SECONDS: Final = 0.5  # seconds between checks for an object that does not exist yet
 _FORMAT: Final = "--for=jsonpath='{.status.readyReplicas}'=3"
@@ -56,7 +57,7 @@ def _wait(session: Session, line: Line) -> None:
                 for word, test in zip(words, tests, strict=True):
                     if word == "delete":
                         _wait_until_deleted(session, item, end)
-                    show(item.object if test is None else _wait_for(session, item, test, end))
+                    show(item.object if test is None else _wait_for(session, item, word, test, end))
         except (ApiError, CommandError, InputError) as error:
             if "delete" not in words or not isinstance(error, NotFound):
                 errors.append(error)
@@ -111,13 +112,16 @@ def _wait_until_deleted(session: Session, item: Item, end: float) -> None:
         raise _timeout_error(session, item.place)
 
 
-def _wait_for(session: Session, item: Item, test: Predicate, end: float) -> Object:
+def _wait_for(session: Session, item: Item, condition: str, test: Predicate, end: float) -> Object:
     """Wait until the object passes the test, and return it. Raises NotFound, CommandError."""
     for found in watch_object(session, item.place, seconds_left(end)):
         if found is None:
             found = session.get(item.place.path())  # raises NotFound, unless the object was recreated
         if test(found):
             return found
+        if session.flags.timeout:
+            with as_command_error(WaitTimeout):
+                check_reachable(item.place.served.resource, found, condition, str(item.place))
     raise _timeout_error(session, item.place)
 
 

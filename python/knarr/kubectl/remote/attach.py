@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from knarr.client.dead_ends import has_exited
 from knarr.client.errors import NotFound
 from knarr.client.workloads import default_container
+from knarr.kits.objects import has_ended, is_ready
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.remote.streams import attach_or_log
 from knarr.kubectl.resource.delete import DeleteOptions, delete_object, deleted_message
 from knarr.kubectl.resource.watch import watch_object
 from knarr.kubectl.session import Object, Place, Session
-
-_ENDED = ("Succeeded", "Failed")
+from knarr.kubectl.workloads.pods import check_can_start
 
 
 def run_attached(session: Session, pod: Object, propagation: str, *, with_service: bool) -> None:
@@ -38,17 +39,20 @@ def _attach_and_wait(session: Session, place: Place) -> None:
     attach_or_log(session, place, container, from_start=True)
     if flags.leave_stdin_open or flags.restart not in ("Never", "OnFailure"):
         return
-    ends = ("Succeeded",) if flags.restart == "OnFailure" else _ENDED
-    pod = _wait_for(session, place, lambda found: found["status"].get("phase") in ends)
+    pod = _wait_for(session, place, has_ended)
     if pod["status"]["phase"] == "Failed":
         _raise_pod_failure(session, place, pod)
 
 
 def _can_attach(pod: Object) -> bool:
-    """Whether the pod is ready or has already ended."""
-    conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions") or ()}
-    phase = pod["status"].get("phase")
-    return phase in _ENDED or (phase == "Running" and conditions.get("Ready") == "True")
+    """Whether the pod is ready, or it or its container has already ended. Raises CommandError if it cannot start."""
+    container = default_container(pod, None)
+    check_can_start(pod, container)
+    if has_ended(pod) or has_exited(pod, container):
+        return True
+    for other in pod["spec"]["containers"]:  # Without these, the pod will not become ready.
+        check_can_start(pod, other["name"])
+    return pod["status"].get("phase") == "Running" and is_ready(pod)
 
 
 def _wait_for(session: Session, place: Place, test: Callable[[Object], bool]) -> Object:

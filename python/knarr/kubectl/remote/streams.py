@@ -20,6 +20,7 @@ from typing import Final, TextIO
 
 from knarr.client.containers.remote import STDERR, STDOUT, CommandFailed, open_session
 from knarr.client.containers.remote import Session as Remote
+from knarr.client.dead_ends import container_status, has_exited
 from knarr.client.errors import ApiError
 from knarr.client.wire import finish, iterate_blocking
 from knarr.client.workloads import container_named
@@ -80,10 +81,8 @@ def attach(session: Session, place: Place, container: str) -> None:
 def attach_or_log(session: Session, place: Place, container: str, *, from_start: bool = False) -> None:
     """Like `attach`. If the container has already ended, print its log instead. With `from_start`, print the log so far
     before attaching."""
-    status = session.get(place.path())["status"]
-    groups = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
-    states = {found["name"]: found["state"] for group in groups for found in status.get(group) or []}
-    if "terminated" in states.get(container, {}):
+    pod = session.get(place.path())
+    if has_exited(pod, container) and "running" not in container_status(pod, container)["state"]:
         _print_log(session, place, container)
         return
     printed = 0

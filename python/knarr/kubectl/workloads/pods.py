@@ -8,15 +8,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from knarr.client.dead_ends import why_cannot_start
 from knarr.client.errors import NotFound
 from knarr.client.workloads import (
     DEFAULT_CONTAINER,
+    NoPod,
     PodSortKey,
     container_named,
     exec_sort_key,
     first_container,
     format_containers,
-    selected_pods,
+    pods_of_owner,
     selector_of,
 )
 from knarr.kubectl.errors import CommandError
@@ -37,6 +39,12 @@ def container_to_use(pod: Object, name: str, notify: Callable[[str], None] | Non
     if phase in ("Succeeded", "Failed"):
         raise CommandError(f"cannot exec into a container in a completed pod; current phase is {phase}")
     return choose_container(pod, name, notify)
+
+
+def check_can_start(pod: Object, container: str) -> None:
+    """Raises CommandError if a container has not started, and never will."""
+    if why := why_cannot_start(pod, container):
+        raise CommandError(f"container {container} of pod {pod['metadata']['name']} cannot start: {why}")
 
 
 def choose_container(pod: Object, name: str, notify: Callable[[str], None] | None) -> str:
@@ -76,19 +84,22 @@ def pod_of(session: Session, item: Item, timeout: float) -> Item:
     """Return `item` if it is a pod. For a workload, pick its best pod for exec. Raises CommandError, ApiError."""
     if item.object["kind"] == "Pod":
         return item
-    found = pods_of(session, item, "attach to", timeout, exec_sort_key)[0]
+    try:
+        found = pods_of(session, item, "attach to", timeout, exec_sort_key)[0]
+    except NoPod as error:
+        raise CommandError(f"{item.place} {error.why}") from None
     return Item(Place(session.kind("pods"), item.place.namespace, found["metadata"]["name"]), found)
 
 
 def pods_of(session: Session, item: Item, purpose: str, timeout: float, order: PodSortKey) -> list[Object]:
     """List the pods of a workload or Service in the given order, and wait until at least one exists. `purpose` appears
-    in an error message. Raises CommandError, ApiError."""
+    in an error message. Raises NoPod, CommandError, ApiError."""
     try:
-        selector = selector_of(item.object)
+        selector_of(item.object)
     except ValueError as error:
         version = item.object["apiVersion"].rpartition("/")[2]
         raise CommandError(f"cannot {purpose} *{version}.{item.object['kind']}: {error}") from None
-    pods = session.finish(selected_pods(session.http, item.place.namespace, selector, order, timeout))
+    pods = session.finish(pods_of_owner(session.http, item.place.served.resource, item.object, order, timeout))
     if not pods:
         raise CommandError("timed out waiting for the condition")
     return pods
