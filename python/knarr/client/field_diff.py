@@ -50,7 +50,7 @@ def without_noise(item: Object, *, status: bool = False) -> Object:
 
 
 def _compare(path: str, old: Any, new: Any) -> Iterator[FieldChange]:
-    if _same(old, new):
+    if old == new and _same(old, new):  # `==` is much faster, and this is asked again at each level.
         return
     if (old or new) and isinstance(old, dict | None) and isinstance(new, dict | None):
         yield from _compare_objects(path, old or {}, new or {})

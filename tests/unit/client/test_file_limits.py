@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -197,6 +198,25 @@ def test_the_deepest_manifest_is_printed(capsys, brackets, output):
     assert kubectl.main(["label", "--local", "a=b", "-f", "deep.yaml", "-o", output], "knarr") == 0
     assert "1" in capsys.readouterr().out.replace("/v1", "")
     assert ValueBuilder().build(syntax_trees(text.encode())[0]) == read_objects(Path("deep.yaml"))[0]
+
+
+@pytest.mark.parametrize("parts", [("{{if 1}}", "x", "{{end}}"), ("(not ", "1", ")"), ("{{else if 1}}", "", "")])
+def test_a_template_may_be_nested_up_to_the_limit(capsys, parts):
+    def run(levels):
+        opening, inner, closing = parts
+        text = f"{opening * levels}{inner}{closing * levels}"
+        outer = {"(not ": "{{%s}}", "{{else if 1}}": "{{if 0}}%s{{end}}"}.get(opening, "%s")
+        Path("deep.tmpl").write_text(outer % text)
+        line = "label --local a=b -f thing.yaml -o go-template-file=deep.tmpl"
+        return kubectl.main(line.split(), "knarr")
+
+    assert (run(limits.DEPTH_MAX - 1), run(limits.DEPTH_MAX + 1)) == (0, 1)
+    assert re.fullmatch("error: .*deep.tmpl.* limit of 500 levels\n", capsys.readouterr().err)
+
+
+def test_a_template_that_calls_itself_for_ever_is_stopped(capsys):
+    Path("loop.tmpl").write_text('{{define "a"}}{{template "a"}}{{end}}{{template "a"}}')
+    assert "maximum template depth" in error_of(capsys, "label --local a=b -f thing.yaml -o go-template-file=loop.tmpl")
 
 
 def write_files(files):

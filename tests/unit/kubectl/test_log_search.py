@@ -206,7 +206,9 @@ def test_a_finished_job_without_pods_gets_its_stored_log(server, logs):
     failure = [{"type": each, "status": "True", "reason": "Limit"} for each in ("FailureTarget", "Failed")]
     client.patch(job, {"status": {"conditions": failure, "startTime": TIME}}, subresource="status")
     created = parse_nanoseconds(job.metadata.creationTimestamp)
-    node = server.add("a", stored(line("a", 0, "the reason", time=job.metadata.creationTimestamp)))
+    node = server.add(
+        "a", stored(line("a", 0, "the reason", time=job.metadata.creationTimestamp.replace("Z", ".000000000Z")))
+    )
     notice = "job.batch/nightly has no pod, and has failed: Limit; this is its stored log\n"
     assert logs("job/nightly") == (0, b"the reason\n", notice)
     assert node.queries[0] == LogQuery(namespace="default", workload="Job/nightly", container="task", since=created)

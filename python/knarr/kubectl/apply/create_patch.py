@@ -17,8 +17,8 @@ Sources: apimachinery `strategicpatch/patch.go` and `jsonmergepatch/patch.go`; e
 
 from __future__ import annotations
 
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
-from itertools import product
 from typing import Any, Final, NamedTuple
 
 from knarr.kits.objects import Object
@@ -110,14 +110,14 @@ def _diff_object_list(
 ) -> ListDiff:
     changed: list[Object] = []
     deleted: list[Object] = []
-    for before, after in _pair_by_key(old, new, lambda item: _format_go_value(_merge_key_value(item, rule.key))):
+    for before, after in _pair_by_key(old, new, _identity(rule.key)):
         if before is None:
             changed += [after] if scope.changes else []
         elif after is None:
             deleted += [{rule.key: before[rule.key], _DIRECTIVE: "delete"}] if scope.deletions else []
         elif patch := _diff_object(schema, before, after, scope, retain=rule.retain):
             changed.append(patch | {rule.key: after[rule.key]})
-    patches = _sort_like(changed, new, rule.key) + deleted
+    patches = _sort_like(changed, new, _identity(rule.key)) + deleted
     keys = [item[rule.key] for item in new]
     moved = scope.changes and [item[rule.key] for item in old] != keys
     return patches, [], [{rule.key: key} for key in keys] if patches or moved else []
@@ -129,17 +129,17 @@ def _diff_scalar_list(old: list[Any], new: list[Any], scope: _DiffOptions) -> Li
     deleted = [before for before, after in pairs if after is None] if scope.deletions else []
     # kubectl sorts the old values before it compares them, so even some unchanged lists get a $setElementOrder
     moved = scope.changes and sorted(old, key=_format_go_value) != new
-    return sorted(added, key=new.index), list(dict.fromkeys(deleted)), new if deleted or moved else []
+    return _sort_like(added, new, _format_go_value), list(dict.fromkeys(deleted)), new if deleted or moved else []
 
 
 def _pair_by_key(old: list[Any], new: list[Any], key: Callable[[Any], str]) -> list[tuple[Any, Any]]:
     """Pair the items of both lists by a key, with None for a missing partner. If a key occurs twice, such as port 53
     for TCP and UDP, the last items are paired first, as in kubectl."""
-    before, after = sorted(reversed(old), key=key), sorted(reversed(new), key=key)
+    before, after = (deque(sorted(reversed(items), key=key)) for items in (old, new))
     pairs: list[tuple[Any, Any]] = []
     while before and after:
         left, right = key(before[0]), key(after[0])
-        pairs.append((before.pop(0) if left <= right else None, after.pop(0) if right <= left else None))
+        pairs.append((before.popleft() if left <= right else None, after.popleft() if right <= left else None))
     return pairs + [(item, None) for item in before] + [(None, item) for item in after]
 
 
@@ -163,18 +163,29 @@ def _merge_patch_items(
 ) -> list[Object]:
     deleted = [item for item in deletions if _DIRECTIVE in item]
     patches = [item for item in deletions if _DIRECTIVE not in item]
+    identity = _identity(key)
+    positions = _first_positions(patches, identity)
     for item in changes:
-        at = next((at for at, each in enumerate(patches) if each[key] == item[key]), None)
-        if at is None:
+        at = positions.setdefault(identity(item), len(patches))
+        if at == len(patches):
             patches.append(item)
         else:
             patches[at] = _merge_patches(schema, patches[at], item)
-    return _sort_like(patches, order, key) + deleted
+    return _sort_like(patches, order, identity) + deleted
 
 
-def _sort_like(items: list[Object], order: Sequence[Object], key: str) -> list[Object]:
-    keys = [each[key] for each in order]
-    return sorted(items, key=lambda item: keys.index(item[key]))
+def _sort_like(items: list[Any], order: Sequence[Any], identity: Callable[[Any], str]) -> list[Any]:
+    positions = _first_positions(order, identity)
+    return sorted(items, key=lambda item: positions[identity(item)])
+
+
+def _first_positions(items: Sequence[Any], identity: Callable[[Any], str]) -> dict[str, int]:
+    return {identity(items[at]): at for at in reversed(range(len(items)))}
+
+
+def _identity(key: str) -> Callable[[Object], str]:
+    """The function that tells the items of a list apart by their merge key."""
+    return lambda item: _format_go_value(_merge_key_value(item, key))
 
 
 def _merge_key_value(item: Object, key: str) -> Any:
@@ -254,11 +265,20 @@ def conflicting_fields(schema: Schema | None, left: Object, right: Object, path:
         if isinstance(ours, dict) and isinstance(theirs, dict):
             yield from conflicting_fields(inner, ours, theirs, f"{path}.{name}")
         elif isinstance(ours, list) and isinstance(theirs, list) and rule.strategy == "merge":
-            for item, other in product(ours, theirs) if rule.key else ():
-                if item[rule.key] == other[rule.key]:
-                    yield from conflicting_fields(inner, item, other, f"{path}.{name}[{rule.key}={item[rule.key]}]")
+            for item, other in _namesakes(ours, theirs, _identity(rule.key)) if rule.key else ():
+                yield from conflicting_fields(inner, item, other, f"{path}.{name}[{rule.key}={item[rule.key]}]")
         elif not json_equal(ours, theirs):
             yield f"{path}.{name}"
+
+
+def _namesakes(
+    left: list[Object], right: list[Object], identity: Callable[[Object], str]
+) -> Iterator[tuple[Object, Object]]:
+    """Each pair of items from the two lists that have the same identity."""
+    by_identity = defaultdict[str, list[Object]](list)
+    for other in right:
+        by_identity[identity(other)].append(other)
+    return ((item, other) for item in left for other in by_identity[identity(item)])
 
 
 def json_equal(left: Any, right: Any) -> bool:

@@ -8,10 +8,12 @@ Source: Go's text/template, and cli-runtime `pkg/printers/template.go` for `exis
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
+from knarr.files.limits import DEPTH_MAX
 from knarr.kits.text.gofmt import quoted
 from knarr.kubectl.gotemplate import nodes
 from knarr.kubectl.gotemplate.functions import FUNCTIONS
@@ -56,9 +58,9 @@ class Template:
 
     def text(self, data: Any) -> str:
         """Render the template. Raises TemplateError."""
-        state = nodes.ExecutionState(self._templates, self._allow_missing, [("$", data)])
+        state = nodes.ExecutionState(self._templates, self._allow_missing, nodes.Variables(data))
         try:
-            state.run(self._nodes, state.variables[0][1])
+            state.run(self._nodes, data)
         except nodes.ExecutionError as error:
             line = self.source.count("\n", 0, error.at) + 1
             column = error.at - (self.source.rfind("\n", 0, error.at) + 1)
@@ -112,12 +114,21 @@ class _Parser:
         self._source = source
         self._tokens = _tokenize(source)
         self._at = 0
-        self._variables = ["$"]
+        self._variables = nodes.Variables(None)
+        self._depth = 0
         self._loops = 0
         self.templates: dict[str, Sequence[nodes.Node]] = {}
 
     def fail(self, why: str) -> TemplateError:
         return _parse_error(self._source, self._tokens[min(self._at, len(self._tokens) - 1)].at, why)
+
+    @contextmanager
+    def _nested(self) -> Iterator[None]:
+        if self._depth == DEPTH_MAX:
+            raise self.fail(f"it is nested deeper than the limit of {DEPTH_MAX} levels")
+        self._depth += 1
+        yield
+        self._depth -= 1
 
     # tokens
 
@@ -157,7 +168,7 @@ class _Parser:
                 if word not in ends:
                     raise self.fail(f"unexpected {{{{{word}}}}}")
                 self._at += 1
-                del self._variables[size:]
+                self._variables.truncate(size)
                 return found, word
             node = self._parse_action(word)
             found += [node] if node else []
@@ -174,9 +185,10 @@ class _Parser:
                 raise self.fail(f"{{{{{word}}}}} outside {{{{range}}}}")
             self._expect_closing_braces(word)
             return nodes.Jump(nodes.Break if word == "break" else nodes.Continue)
-        if word in ("define", "template", "block"):
-            return self._parse_template(word, token)
-        return self._parse_control(word)
+        with self._nested():
+            if word in ("define", "template", "block"):
+                return self._parse_template(word, token)
+            return self._parse_control(word)
 
     def _parse_control(self, word: str) -> nodes.Node:
         size = len(self._variables)
@@ -188,14 +200,15 @@ class _Parser:
         otherwise: list[nodes.Node] = []
         if end == "else" and self._peek().text == word and word != "range":  # {{else if .a}}
             self._at += 1
-            otherwise = [self._parse_control(word)]
+            with self._nested():
+                otherwise = [self._parse_control(word)]
         elif end == "else":
             self._expect_closing_braces("else")
             otherwise, _ = self.body(("end",))
             self._expect_closing_braces("end")
         else:
             self._expect_closing_braces("end")
-        del self._variables[size:]
+        self._variables.truncate(size)
         if word == "range":
             return nodes.Range(replace(pipe, declared=()), pipe.declared, body, otherwise)
         return nodes.Branch(pipe, body, otherwise, word == "with")
@@ -208,7 +221,7 @@ class _Parser:
         pipe = self._parse_pipeline(word) if word != "define" and self._peek().text != "}}" else None
         self._expect_closing_braces(f"{word} clause")
         if word != "template":
-            outer, self._variables = self._variables, ["$"]
+            outer, self._variables = self._variables, nodes.Variables(None)
             self.templates[name], _ = self.body(("end",))
             self._expect_closing_braces("end")
             self._variables = outer
@@ -235,7 +248,8 @@ class _Parser:
             if sign in (":=", "="):
                 self._at += 1
                 if sign == ":=":
-                    self._variables += names
+                    for name in names:
+                        self._variables.declare(name)
                 elif names[0] not in self._variables:
                     raise self.fail(f"undefined variable {quoted(names[0])}")
                 return names, sign == "="
@@ -267,7 +281,8 @@ class _Parser:
                 raise self.fail(f"function {quoted(token.text)} not defined")
             return token.text
         if token.text == "(":
-            root = self._parse_pipeline("parenthesized pipeline")
+            with self._nested():
+                root = self._parse_pipeline("parenthesized pipeline")
             if self._next().text != ")":
                 raise self.fail("unclosed left paren")
         elif token.kind == "variable":

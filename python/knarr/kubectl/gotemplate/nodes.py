@@ -8,10 +8,13 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 from knarr.kits.text.gofmt import format_value, quoted
 from knarr.kubectl.gotemplate.functions import FUNCTIONS, MISSING, FunctionError, is_true
+
+#: Enough for a template that calls itself through three blocks for each level of the deepest object.
+_RUNNING_DEPTH_MAX: Final = 2500
 
 
 class Break(Exception):
@@ -22,29 +25,62 @@ class Continue(Exception):
     """Skips to the next item of a `range` loop."""
 
 
+class Variables:
+    """The variables in scope. An inner one hides an outer one of the same name."""
+
+    def __init__(self, root: Any) -> None:
+        self._names = ["$"]  # the innermost last
+        self._values: dict[str, list[Any]] = {"$": [root]}
+
+    def __len__(self) -> int:
+        return len(self._names)
+
+    def __contains__(self, name: str) -> bool:
+        return bool(self._values.get(name))
+
+    def __getitem__(self, name: str) -> Any:
+        return self._values[name][-1]
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        self._values[name][-1] = value
+
+    def declare(self, name: str, value: Any = None) -> None:
+        self._names.append(name)
+        self._values.setdefault(name, []).append(value)
+
+    def truncate(self, count: int) -> None:
+        """End a scope: keep only the `count` outermost variables."""
+        while len(self._names) > count:
+            self._values[self._names.pop()].pop()
+
+
 @dataclass(slots=True)
 class ExecutionState:
     """The execution state of a template."""
 
     templates: Mapping[str, Sequence[Node]]
     allow_missing: bool
-    variables: list[tuple[str, Any]]  # the innermost last
+    variables: Variables
     out: list[str] = field(default_factory=list)
+    depth: int = 0  # the blocks and templates that are running
 
     def run(self, nodes: Sequence[Node], dot: Any) -> None:
         """Run nodes in a scope of their own."""
         size = len(self.variables)
-        for node in nodes:
-            node.run(self, dot)
-        del self.variables[size:]
+        self.depth += 1
+        try:
+            for node in nodes:
+                node.run(self, dot)
+        finally:  # A `break` or `continue` passes through.
+            self.depth -= 1
+        self.variables.truncate(size)
 
     def store(self, name: str, value: Any, *, assigns: bool) -> None:
         """Declare a variable. If `assigns` is set, change an existing variable instead."""
         if assigns:
-            at = max(at for at, (known, _) in enumerate(self.variables) if known == name)
-            self.variables[at] = (name, value)
+            self.variables[name] = value
         else:
-            self.variables.append((name, value))
+            self.variables.declare(name, value)
 
 
 class Node(ABC):
@@ -116,7 +152,7 @@ class Variable(Operand):
     text: str
 
     def value(self, state: ExecutionState, dot: Any) -> Any:
-        return next(value for name, value in reversed(state.variables) if name == self.name)
+        return state.variables[self.name]
 
 
 @dataclass(slots=True)
@@ -212,7 +248,7 @@ class Branch(Node):
             state.run(self.body, value if self.moves_dot else dot)
         else:
             state.run(self.otherwise, dot)
-        del state.variables[size:]
+        state.variables.truncate(size)
 
 
 @dataclass(slots=True)
@@ -236,7 +272,7 @@ class Range(Node):
             except Break:
                 break
             finally:
-                del state.variables[size:]
+                state.variables.truncate(size)
         if not pairs:
             state.run(self.otherwise, dot)
 
@@ -275,7 +311,9 @@ class Include(Node):
     def run(self, state: ExecutionState, dot: Any) -> None:
         if self.name not in state.templates:
             raise ExecutionError(f"template {quoted(self.name)} not defined", self.at, self.text)
+        if state.depth > _RUNNING_DEPTH_MAX:
+            raise ExecutionError(f"exceeded maximum template depth ({_RUNNING_DEPTH_MAX})", self.at, self.text)
         value = self.pipe.value(state, dot) if self.pipe else MISSING
-        outer, state.variables = state.variables, [("$", value)]
+        outer, state.variables = state.variables, Variables(value)
         state.run(state.templates[self.name], value)
         state.variables = outer

@@ -11,19 +11,22 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import lru_cache
+from itertools import islice
 from typing import Any, Final
 
 from knarr.client.errors import ApiError, Conflict, ConnectionFailed, Forbidden, Unauthorized
 from knarr.codec import YamlError
 from knarr.files.documents import documents, to_utf8
 from knarr.files.field_paths import format_path
-from knarr.files.odd_spaces import find_odd_space
+from knarr.files.odd_spaces import OddSpace, find_odd_space
 from knarr.kubectl.hints import causes, field_names, field_types, identity
 from knarr.kubectl.hints.locations import Location, locate
 from knarr.kubectl.hints.mistake import Mistake
 from knarr.kubectl.session import Session
 
 _HINTS_MAX: Final = 20
+_MISTAKES_MAX: Final = 1000  # Finding the line of one mistake may take a search through the whole object.
 _INDENTATION: Final = "check that this line and the next ones are indented like their neighbours"
 _STAR: Final = "put a value that begins with * or & in quotes"
 #: Maps a phrase in the YAML parser's error message to the usual fix.
@@ -45,19 +48,26 @@ def add_hints(session: Session, source: str, document: Any, error: Exception) ->
     """Add hints for an error to the session. The error is about one document, or is a YamlError of the whole file."""
     if len(session.hints) >= _HINTS_MAX:
         return
-    data = to_utf8(session.manifests.get(source, b""))
+    data, odd = _examine(session.manifests.get(source, b""))
     name = "standard input" if source == "STDIN" else source
     hints: list[str] = []
-    if odd := find_odd_space(data):
+    if odd:
         hints.append(f"{name}, line {odd.line}: {odd.problem}")
     elif isinstance(error, YamlError):
         hints += _syntax_hints(name, data)
-    elif mistakes := list(_find_mistakes(session, document, error)):
+    elif mistakes := list(islice(_find_mistakes(session, document, error), _MISTAKES_MAX)):
         # Give no line numbers for kustomize's output, because it is not in any file.
         is_built = "kustomize" in session.flags and session.flags.kustomize
         location = None if is_built else locate(data, document)
         hints += _format_mistakes(name, document, location, mistakes)
     session.hints[:] = list(dict.fromkeys([*session.hints, *hints]))[:_HINTS_MAX]
+
+
+@lru_cache(maxsize=1)
+def _examine(content: bytes) -> tuple[bytes, OddSpace | None]:
+    """A file as UTF-8, and its first odd space. Each of the file's objects may ask for these."""
+    data = to_utf8(content)
+    return data, find_odd_space(data)
 
 
 def _syntax_hints(name: str, data: bytes) -> Iterator[str]:

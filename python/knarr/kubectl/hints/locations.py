@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any
+from typing import Any, Final
 
 from knarr.codec import CodecError, YamlNode, yaml_nodes
 from knarr.files.documents import SEPARATOR, FieldPath, is_list
@@ -41,8 +42,27 @@ def locate(data: bytes, document: Any) -> Location | None:
     This picks the most similar object with the same name. An exact match may not exist, because the document may have
     gained a namespace, an annotation, or its List's kind after it was read.
     """
-    namesakes = [each for each in _locations(data) if _name(each.value) == _name(document)]
-    return max(namesakes, key=lambda each: _likeness(each.value, document), default=None)
+    return _index(data).find(document)
+
+
+class _Index:
+    """The objects of a file by name. Many may have one name, or none, so the result for equal documents is kept."""
+
+    def __init__(self, data: bytes) -> None:
+        self._by_name = defaultdict[str, list[Location]](list)
+        self._found: dict[str, Location | None] = {}
+        for location in _locations(data):
+            self._by_name[repr(_name(location.value))].append(location)
+
+    def find(self, document: Any) -> Location | None:
+        text = repr(document)
+        if text not in self._found:
+            namesakes = self._by_name[repr(_name(document))]
+            self._found[text] = max(namesakes, key=lambda each: _likeness(each.value, document), default=None)
+        return self._found[text]
+
+
+_index: Final = lru_cache(maxsize=1)(_Index)
 
 
 def _metadata(value: Any) -> dict[str, Any]:
@@ -66,7 +86,6 @@ def _likeness(written: Any, document: Any) -> tuple[bool, ...]:
     )
 
 
-@lru_cache(maxsize=1)
 def _locations(data: bytes) -> list[Location]:
     """The locations of a file's objects.
 

@@ -15,7 +15,7 @@ _ESCAPES: Final = dict(zip('"\\\a\b\f\n\r\t\v\0\x1b\x85\xa0\u2028\u2029', '"\\ab
 _PLAIN_KEY: Final = re.compile(r"\w([\w./-]*\w)?")
 _KEYWORD_OR_DATE: Final = re.compile(r"null|true|false|yes|no|on|off|[tfyn]|\d{4}-\d\d?-\d\d?", re.IGNORECASE)
 _NUMBER: Final = re.compile(
-    r"-?((\d+\.?\d*|\.\d+)(e-?\d+)?|0x[\da-f]+|0o[0-7]+|0b[01]+|inf|infinity|nan)", re.IGNORECASE
+    r"-?((\d++\.?\d*|\.\d+)(e-?\d+)?|0x[\da-f]+|0o[0-7]+|0b[01]+|inf|infinity|nan)", re.IGNORECASE
 )
 
 

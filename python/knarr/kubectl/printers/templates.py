@@ -24,6 +24,7 @@ def compile_template(session: Session, name: str, argument: str) -> Template:
     Raises CommandError."""
     if not argument:
         raise CommandError("template format specified but no template given")
+    title = argument  # what an error calls the template: its text, or its file
     if name in _FROM_FILE:
         try:
             argument = session.read_file(argument, FILE_BYTES_MAX).decode(errors="replace")
@@ -31,14 +32,14 @@ def compile_template(session: Session, name: str, argument: str) -> Template:
             raise CommandError(f"error reading --template {argument}, {format_open_error(error)}") from None
     allow_missing: bool = session.flags.allow_missing_template_keys
     if name.startswith("jsonpath"):
-        return _compile_jsonpath(argument, allow_missing, as_json=name == "jsonpath-as-json")
-    return _compile_go_template(session, argument, allow_missing)
+        return _compile_jsonpath(argument, title, allow_missing, as_json=name == "jsonpath-as-json")
+    return _compile_go_template(session, argument, title, allow_missing)
 
 
-def _compile_jsonpath(template: str, allow_missing: bool, *, as_json: bool) -> Template:
+def _compile_jsonpath(template: str, title: str, allow_missing: bool, *, as_json: bool) -> Template:
     from knarr.client.jsonpath import JsonPath, PathError
 
-    with as_command_error(PathError, f"error parsing jsonpath {template}, "):
+    with as_command_error(PathError, f"error parsing jsonpath {title}, "):
         path = JsonPath(template, allow_missing=allow_missing)
 
     def show(item: Object) -> str:
@@ -54,10 +55,10 @@ def _compile_jsonpath(template: str, allow_missing: bool, *, as_json: bool) -> T
     return show
 
 
-def _compile_go_template(session: Session, template: str, allow_missing: bool) -> Template:
+def _compile_go_template(session: Session, template: str, title: str, allow_missing: bool) -> Template:
     from knarr.kubectl.gotemplate import Template, TemplateError
 
-    with as_command_error(TemplateError, f"error parsing template {template}, template: output:"):
+    with as_command_error(TemplateError, f"error parsing template {title}, template: output:"):
         compiled = Template(template, allow_missing=allow_missing)
 
     def show(item: Object) -> str:

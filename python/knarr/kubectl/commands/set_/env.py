@@ -121,8 +121,9 @@ def _check_overwrites(env: list[Object], wanted: list[Object]) -> None:
 
 def update_variables(env: list[Object], wanted: list[Object], removed: list[str]) -> list[Object]:
     """Return the new env: existing variables keep their position. For a duplicate name, the first value wins."""
-    new = {each["name"]: each for each in reversed(wanted) if each["name"] not in removed}
-    kept = {each["name"]: new.get(each["name"], each) for each in env if each["name"] not in removed}
+    unwanted = set(removed)
+    new = {each["name"]: each for each in reversed(wanted) if each["name"] not in unwanted}
+    kept = {each["name"]: new.get(each["name"], each) for each in env if each["name"] not in unwanted}
     return [*kept.values(), *(new[name] for name in reversed(new) if name not in kept)]
 
 
