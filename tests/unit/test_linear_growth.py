@@ -170,9 +170,15 @@ def files_of_a_compose_project(size):
     return partial(check_inputs, [Path("compose.yaml")], b"", (), Path.cwd())
 
 
-@case(320)
+@case(800)
 def compose_services(size):
     return partial(application, {f"s{number}": {"environment": {"A": "b"}} for number in range(size)})
+
+
+@case(3200)
+def compose_ports(size):
+    ports = [{"target": 1000 + number, "published": str(1000 + number)} for number in range(size)]
+    return partial(application, {"web": {"ports": ports}})
 
 
 @case(4000)

@@ -235,8 +235,5 @@ def _names(service: Service) -> Iterator[tuple[Keys, str, str]]:
     for network in map(keys.section("networks").section, networks.networks_of(service)):
         for alias in network.get("aliases", ()):
             yield network, "aliases", alias
-    services = service.context.top.section("services")
-    for other in map(services.section, services):
-        for title, _, alias in (link.partition(":") for link in other.get("links", ())):
-            if title == service.title and alias:
-                yield other, "links", alias
+    for other, alias in service.context.link_aliases.get(service.title, ()):
+        yield other, "links", alias

@@ -99,13 +99,13 @@ def port_names(published: Iterable[Port], site: Site | None) -> PortNames:
     A Service's `targetPort` is a name, not a number, so old and new pods both serve while a release changes a port.
     """
     names = {(site.port.target, "TCP"): "http"} if site else {}
+    taken = set(names.values())
     for port in published:
         number = port.published or f"any-{port.target}"
         name = f"{port.protocol.lower()}-{number}"
-        is_taken = name in names.values()  # The same port on another address may have the name.
-        names.setdefault(
-            (port.target, port.protocol), f"{port.protocol.lower()}-to-{port.target}" if is_taken else name
-        )
+        if name in taken:  # The same port on another address has the name.
+            name = f"{port.protocol.lower()}-to-{port.target}"
+        taken.add(names.setdefault((port.target, port.protocol), name))
     return names
 
 

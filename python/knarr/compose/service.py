@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 from knarr.compose.image_records import KnownImage
@@ -32,7 +33,7 @@ class Target:
     images: Mapping[str, KnownImage] = field(default_factory=dict)  # by the service's title, once they are read
 
 
-@dataclass(slots=True)
+@dataclass
 class Context:
     project: Project
     target: Target
@@ -40,10 +41,22 @@ class Context:
     claims: dict[str, Object] = field(default_factory=dict)
     claim_sources: dict[str, str] = field(default_factory=dict)  # the Compose volume of each claim
     external_claims: set[str] = field(default_factory=set)
+    needs_isolation: bool | None = None  # networks.py finds this out once
 
     @property
     def labels(self) -> dict[str, str]:
         return {PART_OF: object_name(self.project.name)}
+
+    @cached_property
+    def link_aliases(self) -> Mapping[str, list[tuple[Keys, str]]]:
+        """For a service's title, the services that link to it under an alias, each with that alias."""
+        aliases: dict[str, list[tuple[Keys, str]]] = {}
+        services = self.top.section("services")
+        for keys in map(services.section, services):
+            for title, _, alias in (link.partition(":") for link in keys.get("links", ())):
+                if alias:
+                    aliases.setdefault(title, []).append((keys, alias))
+        return aliases
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,8 @@ _EXPANDED_BYTES_PER_BYTE: Final = 64
 _TOO_DEEP: Final = f"it is nested deeper than the limit of {DEPTH_MAX} levels"
 _TOO_MANY_VALUES: Final = f"its values take more than the limit of {EXPANDED_BYTES_MAX >> 20} MiB"
 _EXCESSIVE_ALIASING: Final = "document contains excessive aliasing"
-_JSON_STRING: Final = rb'(?s)"(?:[^"\\]++|\\.)*+"?'
+#: JSON up to and including the next sign that a key or value follows.
+_JSON_STEP: Final = rb"""(?:"(?:[^"\\]++|\\.)*+"|[^",:\[{]++)*+[,:\[{]"""
 
 
 class LimitError(YamlError):
@@ -47,12 +48,10 @@ def naming_limits() -> Iterator[None]:
 
 def check_json_size(data: bytes) -> None:
     """Raises LimitError if parsing this JSON would take too much memory."""
-    if _has_too_many_values(data) and _has_too_many_values(re.sub(_JSON_STRING, b"", data)):
+    count_max = EXPANDED_BYTES_MAX // _VALUE_BYTES
+    may_exceed = sum(map(data.count, b",:[{")) >= count_max  # This is quick, but also counts the signs in strings.
+    if may_exceed and re.match(rb"(?:%b){%d}+" % (_JSON_STEP, count_max), data):
         raise LimitError(_TOO_MANY_VALUES)
-
-
-def _has_too_many_values(json_text: bytes) -> bool:
-    return sum(map(json_text.count, b",:[{")) * _VALUE_BYTES > EXPANDED_BYTES_MAX
 
 
 class Budget:

@@ -1,4 +1,4 @@
-"""Checks files against the limits before another program reads them without any: Docker Compose or kustomize.
+"""Checks files against the limits before another program reads them without any, such as Docker Compose.
 
 All other mistakes, such as a missing file or bad syntax, are left to that program, which words them better.
 """

@@ -168,6 +168,8 @@ def test_a_manifest_beyond_a_limit_is_refused_by_name(capsys, case):
     Path("bad.yaml").write_text(text)
     errors = error_of(capsys, f"{LOCAL} -f bad.yaml").splitlines()
     assert any("error parsing bad.yaml" in line and limit in line for line in errors)
+    patching = error_of(capsys, "patch --local -f thing.yaml --patch-file bad.yaml")
+    assert patching.startswith("error: bad.yaml: ") and limit in patching
     with pytest.raises(InputError, match=f"bad.yaml: .*{limit}"):
         read_objects(Path("bad.yaml"))
 

@@ -22,17 +22,24 @@ def find_groups(components: Sequence[Component], shared: frozenset[str] = frozen
 
     Each component is in one group. shared: the claims that several nodes can mount at once.
     """
-    order = {each.title: index for index, each in enumerate(components)}
+    users: dict[str, list[int]] = {}  # for each claim, the indexes of its components
+    for index, component in enumerate(components):
+        for claim in set(component.claims) - shared:
+            users.setdefault(claim, []).append(index)
+    ungrouped = set(range(len(components)))
     groups: list[Group] = []
-    for component in components:
-        joined = Group(set(component.claims) - shared, [component])
-        for other in [each for each in groups if each.claims & joined.claims]:
-            groups = [each for each in groups if each is not other]
-            joined.claims |= other.claims
-            joined.members += other.members
-        joined.members.sort(key=lambda each: order[each.title])
-        groups.append(joined)
-    return groups
+    for last in reversed(range(len(components))):
+        if last not in ungrouped:
+            continue
+        ungrouped.remove(last)
+        claims, members = set[str](), [last]
+        for member in members:  # The list grows as more members are found.
+            for claim in set(components[member].claims) - shared - claims:
+                claims.add(claim)
+                members += (each for each in users[claim] if each in ungrouped)
+                ungrouped.difference_update(users[claim])
+        groups.append(Group(claims, [components[each] for each in sorted(members)]))
+    return groups[::-1]
 
 
 def replicas_of(component: Component) -> int:

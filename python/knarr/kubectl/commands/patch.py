@@ -9,6 +9,8 @@ from knarr.client.http import PATCH_TYPES
 from knarr.codec import JsonError, YamlError, json_loads
 from knarr.files.documents import documents as documents_in
 from knarr.files.documents import to_utf8
+from knarr.files.limits import LimitError
+from knarr.files.named_files import checked_documents
 from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, as_command_error, collect_errors, format_open_error, raise_all
@@ -87,6 +89,8 @@ def _read_patch(session: Session, flags: Flags) -> Any:
         text = to_utf8(session.read_file(flags.patch_file) if flags.patch_file else flags.patch)
     except OSError as error:
         raise CommandError(f"unable to read patch file: {format_open_error(error)}") from None
+    with as_command_error(LimitError):
+        checked_documents(text, flags.patch_file or "the patch")
     if text.lstrip().startswith(b"{"):
         return text
     with as_command_error(YamlError, f'unable to parse "{flags.patch}": '):
