@@ -13,6 +13,7 @@ from knarr.cli.colors import highlight
 from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
 from knarr.cluster.refusal import Refusal
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX
 from knarr.kits.text.printing import echo, print_data
 from knarr.kubectl import kuberc
 from knarr.kubectl.command import Command
@@ -62,9 +63,9 @@ class _Session(Session):
             self._shown.add(text)
             super().warn(text)
 
-    def read_file(self, name: str) -> bytes:
+    def read_file(self, name: str, bytes_max: int = LARGE_FILE_BYTES_MAX) -> bytes:
         if name not in self._files:
-            self._files[name] = super().read_file(name)
+            self._files[name] = super().read_file(name, bytes_max)
         return self._files[name]
 
 

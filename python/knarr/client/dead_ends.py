@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from knarr.conventions.loaded_images import COPY_FAILED
 from knarr.kits.objects import at, condition, has_ended, is_outdated, is_terminating, reason_and_message
 
-#: The waiting reasons that last until somebody changes the pod.
-_FINAL_REASONS: Final = ("InvalidImageName",)
+#: The waiting reasons that last until somebody changes the pod or loads its image.
+_FINAL_REASONS: Final = ("InvalidImageName", "ErrImageNeverPull", COPY_FAILED)
 _STATUS_LISTS: Final = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
 
 

@@ -1,5 +1,6 @@
 """Goal: whatever a user names is read up to a stated limit, and a file beyond it is refused by name."""
 
+import copy
 import json
 import os
 import re
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 from knarr import kubectl
 from knarr.client.errors import InputError
+from knarr.client.field_diff import field_changes
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.cluster.refusal import Refusal
 from knarr.compose.reader import Selection, read_project
@@ -18,6 +20,7 @@ from knarr.files import limits
 from knarr.files.documents import documents
 from knarr.files.own_files import FileError, ValueBuilder, syntax_trees
 from knarr.kits.system.bounded_read import TooLargeError, read_file
+from knarr.kubectl.apply.create_patch import three_way_merge_patch
 from knarr.load.report import load_result
 from knarr.load.scenario import load_scenario
 from knarr.sdk.objects import read_objects
@@ -200,6 +203,15 @@ def test_the_deepest_manifest_is_printed(capsys, brackets, output):
     assert kubectl.main(["label", "--local", "a=b", "-f", "deep.yaml", "-o", output], "knarr") == 0
     assert "1" in capsys.readouterr().out.replace("/v1", "")
     assert ValueBuilder().build(syntax_trees(text.encode())[0]) == read_objects(Path("deep.yaml"))[0]
+
+
+def test_the_deepest_objects_are_compared_and_copied():
+    old, new = (
+        read_objects(f"{HEAD}spec: {nested(limits.DEPTH_MAX - 1, '{a: ', '}').replace('1', leaf)}")[0] for leaf in "12"
+    )
+    assert [(each.old, each.new) for each in field_changes(old, new)] == [(1, 2)]
+    assert three_way_merge_patch(old, new, old) == {"spec": new["spec"]}
+    assert copy.deepcopy(old) == old
 
 
 @pytest.mark.parametrize("parts", [("{{if 1}}", "x", "{{end}}"), ("(not ", "1", ")"), ("{{else if 1}}", "", "")])

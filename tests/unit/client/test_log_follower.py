@@ -180,12 +180,13 @@ async def test_timestamps_and_since_are_kept_over_an_outage():
     assert text == "2027-01-15T07:59:56.000000000Z recent\n"
 
 
+@pytest.mark.parametrize("reason", ["ContainerCreating", "ImageCopyPending"])
 @pytest.mark.parametrize("may_watch", [True, False])
 @on_jumping_clock
-async def test_the_log_waits_for_its_container_and_then_has_all_lines(may_watch):
+async def test_the_log_waits_for_its_container_and_then_has_all_lines(may_watch, reason):
     node = Node(status={})
     node.may_watch = may_watch
-    creating = change(node, status={"state": {"waiting": {"reason": "ContainerCreating"}}})
+    creating = change(node, status={"state": {"waiting": {"reason": reason}}})
     assert await follow(node, 100, creating, 100, write(node, "a", "b"), node.exit, tail=0) == "a\nb\n"
 
 

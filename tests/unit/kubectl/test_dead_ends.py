@@ -106,6 +106,8 @@ def test_run_removes_a_pod_that_cannot_start(cluster, error_of):
         ("Pending", {"running": {}}, ""),
         ("Pending", {"waiting": {"reason": "ImagePullBackOff"}}, ""),
         ("Pending", {"terminated": {"exitCode": 3}}, ""),
+        ("Pending", {"waiting": {"reason": "ImageCopyPending"}}, ""),
+        ("Pending", {"waiting": {"reason": "ErrImageNeverPull"}}, "init container first: ErrImageNeverPull"),
         ("Pending", INVALID, "init container first: InvalidImageName: not a name"),
         ("Failed", {"terminated": {"exitCode": 3}}, "init container first exited with code 3"),
     ],

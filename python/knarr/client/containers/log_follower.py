@@ -27,12 +27,13 @@ from knarr.client.protocol import Object
 from knarr.client.resources import PODS
 from knarr.client.watch import watch_object
 from knarr.client.workloads import container_named
+from knarr.conventions.loaded_images import COPY_PENDING
 from knarr.kits.objects import at, has_ended, is_terminating
 
 #: How long the pod's status may take to show that a container has exited.
 _STATUS_SECONDS: Final = 5.0
 #: The waiting reasons of a container that is starting normally. Any other reason is a failure, such as a missing image.
-_STARTING: Final = (None, "ContainerCreating", "PodInitializing")
+_STARTING: Final = (None, "ContainerCreating", "PodInitializing", COPY_PENDING)
 #: A marker for a run that the node has replaced, although the status does not say so yet.
 _REPLACED: Final = "replaced"
 
