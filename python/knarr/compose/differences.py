@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
 from typing import Final
 
 from knarr.cluster.refusal import Refusal
@@ -18,14 +17,20 @@ from knarr.compose.preparation import Prepared
 from knarr.compose.proxies import resolves_once
 from knarr.compose.removal import CLAIM, DEPENDS_ON
 from knarr.compose.request import Request, dependencies_of
-from knarr.compose.stored import DATA, ROUTES, WORKLOADS, Stored, service_of
+from knarr.compose.stored import DATA, ROUTES, STOPPED_REPLICAS, WORKLOADS, Stored, service_of
 from knarr.compose.versions import choose_versions
+from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.kits.objects import Object, annotations_of, at, is_condition_true, is_terminating, name_of
 from knarr.kits.system.paths import short_id
-from knarr.releasing.writes import RESTARTED_AT
+from knarr.releasing.earlier_runs import EarlierRuns
+from knarr.releasing.writes import CREATING, REPLACING_PODS, RESTARTED_AT, new_restart_time
 
 #: On a Job: a digest of the spec that it was created from. The server adds labels, so specs cannot be compared.
 JOB_DIGEST: Final = "knarr.dev/spec-digest"
+
+
+def _ref_of(component: Component) -> ObjectRef:
+    return ref_of(component.workload)
 
 
 class Differences:
@@ -36,11 +41,13 @@ class Differences:
     new: the claims, and the versions of Secrets and ConfigMaps, that do not exist yet.
     leaving: the workloads and routes that are no longer in the Compose file, or are being deleted.
     replaced: the titles of the services that get new containers.
+    started: the titles of the services that have got new containers in an earlier run of this release.
     stranded: for each unchanged service that cannot run now, why not.
     accepted: the result of each object's dry run, by its reference. Empty if the namespace is missing.
     """
 
-    def __init__(self, stored: Stored, prepared: Prepared, request: Request) -> None:
+    def __init__(self, stored: Stored, prepared: Prepared, request: Request, earlier: EarlierRuns) -> None:
+        self._earlier = earlier
         self._stored = stored
         self._images = prepared.images
         self._request = request
@@ -57,12 +64,24 @@ class Differences:
         self._finish_objects()
         self.leaving = [each for each in live if self._is_leaving(each)]
         self.replaced: set[str] = set()
+        self.started = {each.title for each in self.components if self._was_started(each)}
         self.accepted: dict[str, Object] = {}
         self._find_replaced()
         self.stranded = dict(self._find_stranded())
         if self.has_namespace:
             self.accepted = self.check_accepted(stored)
         self.hidden_data = self._find_hidden_data(live, prepared.moves)
+
+    @property
+    def renewed(self) -> set[str]:
+        """The titles of the services that get new containers in any run of this release."""
+        return self.replaced | self.started
+
+    def was_running(self, component: Component) -> bool:
+        """Whether a service that is no Job had a ready container before the release."""
+        if component.title in self.started:
+            return not component.restarts.is_job and str(_ref_of(component)) in self._earlier.working
+        return bool(at(self.present_of(component.workload), "status", "readyReplicas"))
 
     def present_of(self, item: Object) -> Object | None:
         return self.present.get(reference_to(item))
@@ -113,16 +132,33 @@ class Differences:
         servers = {each.title for each in self.components if each.restarts.serves or not each.restarts.is_job}
         return {each.title for each in component.dependencies if each.restart or (is_proxy and each.title in servers)}
 
+    def _was_started(self, component: Component) -> bool:
+        done = self._earlier.done(_ref_of(component), self.present_of(component.workload))
+        return bool(done & (CREATING | REPLACING_PODS))
+
+    def _is_owed(self, component: Component) -> bool:
+        """Whether the last run of this release meant to give a service new containers, and did not get to it."""
+        return self._earlier.owes_pods(_ref_of(component), self.present_of(component.workload))
+
+    def _has_exited(self, component: Component, present: Object) -> bool:
+        """Whether an interrupted run has stopped a service without a restart policy, because it exited with 0."""
+        is_stopped = present["spec"].get("replicas") == 0 and STOPPED_REPLICAS not in annotations_of(present)
+        is_own = component.title in self.started - self.replaced and self._earlier.is_repeated(_ref_of(component))
+        return is_stopped and is_own and not component.restarts.is_stated
+
     def _find_replaced(self) -> None:
         for component in self.components:
             present = self.present_of(component.workload)
             must_restart = bind_directories.have_changed(component.workload, present)
-            must_restart |= not self.replaced.isdisjoint(self.followed_by(component))
+            causes = self.renewed if self._is_owed(component) else self.replaced
+            must_restart |= not causes.isdisjoint(self.followed_by(component))
             earlier = self._earlier_form(component) if present and not must_restart else None
             if present and earlier and not self._differs(earlier, present, must_restart):
                 component.workload = earlier.workload
             elif self._differs(component, present, must_restart):
                 self.replaced.add(component.title)
+            if present and self._has_exited(component, present):
+                component.workload["spec"]["replicas"] = 0
         changed = set(self.replaced)
         for component in self.components:
             present = self.present_of(component.workload)
@@ -150,7 +186,7 @@ class Differences:
         if present is None:
             return True
         restarted_at = annotations_of(present["spec"]["template"]).get(RESTARTED_AT)
-        if restarted_at := datetime.now(UTC).isoformat() if must_restart else restarted_at:
+        if restarted_at := new_restart_time() if must_restart else restarted_at:
             component.template["metadata"].setdefault("annotations", {})[RESTARTED_AT] = restarted_at
         result = checks.check_accepted(self._stored, [], [workload])[reference_to(workload)]
         return bool(result["spec"]["template"] != present["spec"]["template"])
@@ -160,17 +196,28 @@ class Differences:
 
         It does if it failed, if it is a server, if the user has named it, or if a change may affect it.
 
+        A Job that an interrupted run of this release has started runs again only for a change that is new since then.
+
         An undo may bring back a suspended Job. That Job also runs again, because it would otherwise never end.
         """
         ends = {each["type"] for each in at(job, "status", "conditions") or () if each["status"] == "True"}
-        if "Complete" not in ends:
-            return bool(ends & {"Failed", "FailureTarget"} or job["spec"].get("suspend"))
+        has_had_its_run = component.title in self.started and self._earlier.is_repeated(_ref_of(component))
+        if job["spec"].get("suspend") and "Complete" not in ends:
+            return True
+        if ends.isdisjoint({"Complete", "Failed", "FailureTarget"}):
+            return False
+        if self._is_owed(component):
+            return True
+        if component.title in self.started:
+            owed = filter(self._is_owed, self.components)
+            changed = changed - {each.title for each in owed if self._earlier.is_same_request(_ref_of(each))}
         related = dependencies_of(self.components, [component.title])
         related |= {title for title in changed if component.title in dependencies_of(self.components, [title])}
         reads_host_files = any("hostPath" in each for each in component.template["spec"].get("volumes", ()))
         has_new_volume = not set(self.new_claims()).isdisjoint(component.claims)
         is_wanted = component.restarts.serves or component.title in self._request.services
-        return bool(related & changed) or reads_host_files or has_new_volume or is_wanted
+        runs_each_time = "Complete" not in ends or reads_host_files or is_wanted
+        return bool(related & changed) or has_new_volume or (runs_each_time and not has_had_its_run)
 
     def _find_stranded(self) -> Iterator[tuple[str, str]]:
         for component in self.components:

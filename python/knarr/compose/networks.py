@@ -46,6 +46,10 @@ def network_labels(service: Service) -> dict[str, str]:
     return {_NETWORK_LABEL + object_name(name): "true" for name in networks_of(service)}
 
 
+def project_policy_name(project: str) -> str:
+    return f"{object_name(project)}-project"
+
+
 def project_policy(context: Context) -> Object:
     """The policy that keeps other namespaces out.
 
@@ -69,7 +73,7 @@ def project_policy(context: Context) -> Object:
             network.get(key)
     rules: list[Object] = [] if _needs_isolation(context) else [{"from": [{"podSelector": {}}]}]
     spec = {"podSelector": {"matchLabels": context.labels}, "policyTypes": ["Ingress"]} | without_empty(ingress=rules)
-    return new_object("NetworkPolicy", f"{object_name(context.project.name)}-project", context.labels, spec=spec)
+    return new_object("NetworkPolicy", project_policy_name(context.project.name), context.labels, spec=spec)
 
 
 def service_policies(service: Service, open_ports: PortNames) -> list[Object]:

@@ -51,6 +51,7 @@ class Steps:
         stored, differences = self._stored, self._differences
         if not differences.has_namespace:
             checks.create_namespace(stored)
+            self._switch.note_written({"kind": "Namespace"})
             differences.check_accepted(stored)
         self._delete_routes([each for each in self._leaving if is_terminating(each)])
         differences.placements.record(stored)
@@ -107,9 +108,9 @@ class Steps:
         """
         differences, title = self._differences, component.title
         status = at(present, "status") or {}
-        if status.get("readyReplicas"):
+        if differences.was_running(component):
             self._follower.require_running(title)
-        if title in differences.replaced:
+        if title in differences.renewed:
             return
         is_unready = status.get("unavailableReplicas") or status.get("active", 0) > status.get("ready", 0)
         # A plan's copy cannot predict whether a real container will get ready, so it does not wait for the service.
@@ -117,9 +118,9 @@ class Steps:
             self._follower.skip(title)
         if status.get("ready"):
             self._follower.count_as_settled(title)
-        is_needed = title in dependencies_of(differences.components, differences.replaced)
+        is_needed = title in dependencies_of(differences.components, differences.renewed)
         was_meant_to_run = at(present, "spec", "replicas") != 0
-        if differences.replaced and was_meant_to_run and not is_needed and not status.get("availableReplicas"):
+        if differences.renewed and was_meant_to_run and not is_needed and not status.get("availableReplicas"):
             self._follower.tolerate(title)
 
     @property

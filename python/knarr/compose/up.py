@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import copy
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from knarr.client.http import HttpClient
-from knarr.client.resources import NAMESPACES
+from knarr.client.resources import NAMESPACES, NETWORK_POLICIES
 from knarr.client.wire import finish
 from knarr.compose import checks, deleted_volumes, docker_volumes
 from knarr.compose.changed_keys import changed_keys
@@ -18,6 +18,7 @@ from knarr.compose.deployed import DEPENDS_ON, is_running
 from knarr.compose.differences import Differences
 from knarr.compose.image_data import carry_over
 from knarr.compose.names import object_name, reference_to
+from knarr.compose.networks import project_policy_name
 from knarr.compose.plan_terms import ProjectChange
 from knarr.compose.positions import position_of
 from knarr.compose.preparation import Prepared
@@ -31,11 +32,13 @@ from knarr.kits.objects import Object, annotations_of, at, name_of, uid_of
 from knarr.planning.errors import CommandStuck
 from knarr.planning.report import PlanReport
 from knarr.planning.writes import Write
+from knarr.releasing.beginning import begin
 from knarr.releasing.change import Change, Options, Switch
+from knarr.releasing.earlier_runs import EarlierRuns
 from knarr.releasing.errors import Fault, ReleaseUnverified
 from knarr.releasing.preparing import located
 from knarr.releasing.problems import Clock
-from knarr.releasing.transaction import check, release
+from knarr.releasing.transaction import carry_out, check
 from knarr.releasing.writes import is_changed
 
 if TYPE_CHECKING:
@@ -46,20 +49,28 @@ if TYPE_CHECKING:
 _IDLE_SLEEP_SECONDS: Final = 5.0
 
 
-def release_project(stored: Stored, prepared: Prepared, request: Request, output: Output, options: Options) -> Up:
+def release_project(
+    stored: Stored, prepare: Callable[[], Prepared], request: Request, output: Output, options: Options
+) -> Up:
     """Run `up` as a release. Raises ReleaseFailed, Refusal, ApiError.
+
+    prepare: builds and pulls. It is called once the release has its id, and earlier releases have ended.
 
     Moving the data of an image's VOLUME restarts the service. So the release is checked first, as if the data had
     already moved. The data moves only if the checks pass."""
-    if prepared.moves:
-        draft = prepared._replace(application=copy.deepcopy(prepared.application))  # `Up` changes its objects.
-        check(stored.client, Up(stored, draft, request, Output()), options)
-        carry_over(stored, prepared.application, output.show, options.timeout_seconds)
-        prepared = prepared._replace(moves=())
-        if prepared.images:
-            prepared.images.read_cluster()
-    change = Up(stored, prepared, request, output)
-    change.doubt = release(stored.client, change, options).doubt()
+    # The scope is just the project's NetworkPolicy, so that all releases of a project run one at a time.
+    policy = project_policy_name(request.project.name)
+    scope = [ObjectRef(NETWORK_POLICIES.api_version, NETWORK_POLICIES.kind, stored.namespace, policy)]
+    with begin(stored.client, scope, stored.namespace, options) as begun:
+        prepared = prepare()
+        if prepared.moves:
+            check(stored.client, Up(stored, prepared, request, Output()), options)
+            carry_over(stored, prepared.application, output.show, options.timeout_seconds)
+            prepared = prepared._replace(moves=())
+            if prepared.images:
+                prepared.images.read_cluster()
+        change = Up(stored, prepared, request, output)
+        change.doubt = carry_out(begun, change).doubt()
     return change
 
 
@@ -82,8 +93,13 @@ class Up(Change):
 
     @cached_property
     def differences(self) -> Differences:
-        """The differences from the cluster. They are read at the first use, once earlier releases have ended."""
-        found = Differences(self._stored, self._prepared, self._request)
+        """The differences from the cluster, as `writes` has last read them. A plan reads them at the first use."""
+        return self._compare(EarlierRuns())
+
+    def _compare(self, earlier: EarlierRuns) -> Differences:
+        application = copy.deepcopy(self._prepared.application)  # `Differences` changes its objects.
+        found = Differences(self._stored, self._prepared._replace(application=application), self._request, earlier)
+        self._components = {each.name: each for each in application.components}
         for text in found.placements.warnings:
             self._output.warn(text)
         self._project.before = list(found.present.values())
@@ -91,13 +107,12 @@ class Up(Change):
         self._project.moved = [each.component.name for each in self._prepared.moves]
         return found
 
-    def scope(self) -> list[ObjectRef]:
-        """The scope is just the project's NetworkPolicy, so that all releases of a project run one at a time."""
-        policy = self._prepared.application.policy
-        return [ObjectRef(policy["apiVersion"], policy["kind"], self.namespace, name_of(policy))]
+    def wanted(self) -> list[Object]:
+        items = self._prepared.application.objects()
+        return [each | {"metadata": each["metadata"] | {"namespace": self.namespace}} for each in items]
 
-    def writes(self) -> list[Write]:
-        differences = self.differences
+    def writes(self, earlier: EarlierRuns) -> list[Write]:
+        differences = self.differences = self._compare(earlier)
         self.note_earlier_data(self._stored.client)
         writes = []
         if not differences.has_namespace:
@@ -112,6 +127,7 @@ class Up(Change):
         wanted = set(map(reference_to, differences.objects()))
         leaving = (each for each in differences.leaving if reference_to(each) not in wanted)
         writes += [Write(RESOURCES[each["kind"]], self.namespace, name_of(each), each, None) for each in leaving]
+        writes = list(map(earlier.mark, writes))
         # In strict mode, a port that was already dead fails the release. Be strict only if nothing changes, so that
         # such a port cannot roll back an unrelated change.
         self.is_strict = not any(map(is_changed, writes))
@@ -271,7 +287,7 @@ class Up(Change):
 
     def _replaced_dependents(self, component: Component) -> list[Component]:
         components = self.differences.components
-        replaced = (each for each in components if each.title in self.differences.replaced and not each.restarts.is_job)
+        replaced = (each for each in components if each.title in self.differences.renewed and not each.restarts.is_job)
         return [each for each in replaced if component.title in dependencies_of(components, [each.title])]
 
     def _failure_action(self, component: Component) -> str | None:
@@ -294,6 +310,9 @@ class _CopySwitch:
 
     def gated(self, item: Object) -> Object:
         return item
+
+    def note_written(self, item: Object) -> None:
+        """Do nothing, because a plan has no Lease."""
 
     def check(self, workloads: Sequence[Object]) -> None:
         """Do nothing, because the plan's report already lists the pods that cannot start."""

@@ -16,3 +16,4 @@ class Write(NamedTuple):
     before: Object | None
     after: Object | None
     is_copied: bool = True  # Whether the copy holds the object's kind, in this version.
+    done: frozenset[str] = frozenset()  # The effects that earlier runs of the same release have had on the object.

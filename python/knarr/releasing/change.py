@@ -15,6 +15,7 @@ from knarr.planning.writes import Write
 
 if TYPE_CHECKING:
     from knarr.planning.rehearsal import Rehearsal
+    from knarr.releasing.earlier_runs import EarlierRuns
 
 TIMEOUT_SECONDS: Final = 600.0
 WATCH_SECONDS: Final = 10.0
@@ -57,7 +58,10 @@ class Switch(Protocol):
         """The object to write in place of `item`. If `item` needs a gate, this is a copy with the gate's annotation."""
 
     def note_written(self, item: Object) -> None:
-        """Record the server's response to a write, because a Job may end and be deleted before it is read back."""
+        """Pass on the server's response to the write of a Job or a namespace.
+
+        A Job may end and be deleted before it is read back. A new namespace needs the release's Lease.
+        """
 
     def check(self, workloads: Sequence[Object]) -> None:
         """Fail if the new pods of these written workloads clearly cannot work.
@@ -75,7 +79,7 @@ class Switch(Protocol):
 
 
 class Change(ABC):
-    """One release. The transaction calls `scope`, `writes`, `rehearse` and `review`, and then the three steps.
+    """One release. The transaction calls `writes`, `rehearse` and `review`, and then the three steps.
 
     The steps are `start`, `route` and `remove`. A step may raise Fault, ApiError or any other Exception. The release is
     then rolled back.
@@ -97,15 +101,16 @@ class Change(ABC):
     bad_gateways: Sequence[str] = ()
 
     @abstractmethod
-    def scope(self) -> Collection[ObjectRef]:
-        """The objects that the change writes. Releases that share an object run one at a time."""
+    def wanted(self) -> Sequence[Object]:
+        """The objects as the user has given them, with their namespaces. They do not depend on the live objects."""
 
     @abstractmethod
-    def writes(self) -> Sequence[Write]:
+    def writes(self, earlier: EarlierRuns) -> Sequence[Write]:
         """The change's objects, including unchanged ones, with `apiVersion`, `kind` and `metadata.namespace`.
 
         `before` is the live object, or None. `after` is the result of a dry run if that is possible, and otherwise the
         object as it will be sent; None for a removal. A Job that is replaced has no uid in `after`, or a new uid.
+        Each write is marked by `earlier`. Each call reads the cluster anew.
         """
 
     @abstractmethod

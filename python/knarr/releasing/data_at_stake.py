@@ -9,7 +9,7 @@ from knarr.client.field_diff import field_changes
 from knarr.kits.objects import Object, annotations_of, at, is_active, namespace_of
 from knarr.planning.writes import Write
 from knarr.releasing.rollouts import container_statuses
-from knarr.releasing.writes import RESTARTED_AT, has_new_template, is_changed, pod_spec_of
+from knarr.releasing.writes import RESTARTED_AT, Effect, has_new_template, is_changed, pod_spec_of
 
 #: Changing these fields of a container changes neither its program nor the program's settings.
 _OUTER_FIELDS: Final = ("resources", "livenessProbe", "readinessProbe", "startupProbe")
@@ -18,9 +18,13 @@ _SPECIAL_FILES: Final = ("Socket", "CharDevice")
 
 def runs_same_program(write: Write, writes: Sequence[Write]) -> bool:
     """Whether a workload's new pods differ only in limits and probes, and the release changes no configuration."""
-    if not (write.before and write.after and has_new_template(write)):
-        return False
-    if any(each.resource.kind in ("ConfigMap", "Secret") and is_changed(each) for each in writes):
+    is_reconfigured = any(each.resource.kind in ("ConfigMap", "Secret") and is_changed(each) for each in writes)
+    return keeps_program(write) and not is_reconfigured
+
+
+def keeps_program(write: Write) -> bool:
+    """Whether a workload gets new pods that differ only in limits and probes."""
+    if not (write.before and write.after and has_new_template(write)) or Effect.PROGRAM in write.done:
         return False
     return not field_changes(_program(write.before), _program(write.after))
 

@@ -22,30 +22,39 @@ from knarr.planning.writes import Write
 from knarr.releasing import going_back
 from knarr.releasing.change import TIMEOUT_SECONDS, Change, Options
 from knarr.releasing.data_at_stake import runs_same_program, started_containers, writable_volumes
+from knarr.releasing.earlier_runs import whole_request
 from knarr.releasing.errors import Fault, ReleaseFailed, State
 from knarr.releasing.preparing import located
 from knarr.releasing.probes import RETRY_SECONDS, Probes
 from knarr.releasing.problems import Clock
 from knarr.releasing.readers import readers
-from knarr.releasing.records import Turn
-from knarr.releasing.rollouts import read_rollout
+from knarr.releasing.records import Turn, WayBack
+from knarr.releasing.rollouts import Rollout, read_rollout
 from knarr.releasing.stale_addresses import StaleAddresses
 from knarr.releasing.switching import Switching
 from knarr.releasing.writes import (
+    CREATING,
+    REPLACING_PODS,
+    Effect,
     deletes_itself,
+    existed,
     has_new_template,
     has_rollouts,
     is_changed,
     is_new,
     is_routing,
+    new_restart_time,
     ref_of_write,
+    remaining,
     runs_now,
     selects,
+    template_digest,
 )
 from knarr.undo.objects import Key
 from knarr.undo.plan import undo_command
 
 _CORRECT: Final = "correct the cause, and run the command again"
+_RECORDED_CHARACTERS_MAX: Final = 1000  # of a failure's message
 
 
 def retry_hint(entry: str) -> str:
@@ -83,7 +92,7 @@ class Failure:
         if probe := next((each for each in (found.findings if found else ()) if each.reason == "ProbeFailed"), None):
             message += f"\n  {probe.message}"
         try:
-            state, sequel, hint = self._decide(ref, entry, seen)
+            state, sequel, hint = self._decide(message, ref, entry, seen)
         except ApiError as second:
             state, sequel = "left", f"It could not be taken back: {second.message}"
             hint = f"take it back with `{undo_command(entry)}`"
@@ -92,6 +101,23 @@ class Failure:
             findings = (replace(each, hint=with_stored_logs(each.hint)) for each in found.findings)
             found = replace(found, findings=tuple(findings))
         return ReleaseFailed(f"{message}\n{sequel}", "; ".join(hints), state, entry, [str(found)] if found else [])
+
+    def finish_earlier_rollback(self, entry: str, missing: Sequence[str]) -> None:
+        """Finish the rollback of an interrupted command, after its entry has been undone.
+
+        missing: what the undo did not take back.
+        Raises ReleaseFailed if this command asks for the very thing that has failed. Also raises ApiError.
+        """
+        way_back = self._turn.record.way_back
+        is_repeated = way_back.request == self._request()
+        state, sequel, hint = self._conclude_rollback(entry, missing, has_history=True)
+        if is_repeated:
+            raise ReleaseFailed(f"{way_back.failure}\n{sequel}", hint, state, entry)
+        if state != "taken-back":
+            self._options.warn(f"the release {entry} has failed. {sequel}")
+
+    def _request(self) -> str:
+        return whole_request(self._change.command, self._change.wanted(), self._turn.record.session)
 
     def _diagnosis(self, ref: ObjectRef | None) -> Diagnosis | None:
         """The diagnosis of an object, without two kinds of hint from `why`.
@@ -113,7 +139,9 @@ class Failure:
         ]
         return replace(found, findings=tuple(findings)) if findings else None
 
-    def _decide(self, failed: ObjectRef | None, entry: str, seen: Collection[ObjectRef]) -> tuple[State, str, str]:
+    def _decide(
+        self, message: str, failed: ObjectRef | None, entry: str, seen: Collection[ObjectRef]
+    ) -> tuple[State, str, str]:
         record = self._turn.record
         changes = [] if record.stage == "preparing" else going_back.entry_changes(self._http, entry)
         if changes == [] and record.stage != "preparing" and any(map(self._is_written, self._writes)):
@@ -133,29 +161,60 @@ class Failure:
         record.hold = (
             "" if is_first else record.hold or next(self._rollback_risks(self._new_versions(), failed, seen), "")
         )
-        if record.hold and is_safe_only:
-            sequel = f"It was not taken back, because {record.hold}, and the earlier version may not suit that data."
-            if changes and (allowed_back := list(filter(self._change.may_go_back, replaced))):
-                sequel = "\n".join([sequel, *self._go_back_in_part(entry, changes, allowed_back)])
-            return "left", sequel, f"{_CORRECT}. To go back, which undoes no change to data, use {undo}"
+        if not (record.hold and is_safe_only):
+            self._options.say("taking the release back")
+            self._begin_rollback(message, WayBack(reloaded=dict(self._restarted_readers())))
+            return self._conclude_rollback(entry, self._go_back(entry, changes), has_history=bool(changes))
+        if changes and (allowed_back := list(filter(self._change.may_go_back, replaced))):
+            self._begin_rollback(message, self._partial_way_back(changes, allowed_back))
+            return self._conclude_rollback(entry, self._go_back(entry, changes), has_history=True)
+        return self._held_report(undo)
+
+    def _held_report(self, undo: str, *lines: str) -> tuple[State, str, str]:
+        hold = self._turn.record.hold
+        sequel = f"It was not taken back, because {hold}, and the earlier version may not suit that data."
+        return (
+            "left",
+            "\n".join([sequel, *lines]),
+            f"{_CORRECT}. To go back, which undoes no change to data, use {undo}",
+        )
+
+    def _begin_rollback(self, message: str, way_back: WayBack) -> None:
+        """Record all that another command needs in order to finish the rollback."""
+        record = self._turn.record
+        way_back.failure = message[:_RECORDED_CHARACTERS_MAX]
+        way_back.request = self._request()
+        way_back.switched = [each for each in self._switched_workloads() if not way_back.only or each in way_back.only]
+        record.way_back = way_back
+        record.restart_time = new_restart_time()
         record.stage = "going-back"
         self._turn.save()
         self._guard()
-        self._options.say("taking the release back")
-        restarted = list(self._restarted_readers())
-        switched = list(self._switched_workloads())
-        missing = self._go_back(entry, changes)
+
+    def _conclude_rollback(self, entry: str, missing: Sequence[str], *, has_history: bool) -> tuple[State, str, str]:
+        """Wait until the earlier version works again, and report. missing: what the undo did not take back."""
+        record = self._turn.record
+        way_back = record.way_back
+        undo = f"`{undo_command(entry)}`"
+        way_back.is_undone = not missing
+        self._turn.save()
+        faults = [*missing, *self._faults_after_going_back()]
+        way_back.request = ""
+        if way_back.only:
+            record.stage = "failed"
+            refs = (each for each in map(ref_of_write, self._writes) if str(each) in way_back.only)
+            names = format_names(sorted(map(self._change.title, refs)))
+            lines = [f"Only {names} went back, as you have asked.", *(f"  {each}" for each in faults)]
+            return self._held_report(undo, *lines)
         hint = f"`knarr why -n {self._change.namespace}` shows what does not work"
-        if missing:
-            if changes:
-                hint += f"; {undo} takes back the rest, or says what is in the way"
-        else:
+        if not missing:
             record.stage = "preparing"
-        missing += self._faults_after_going_back(switched, restarted=restarted)
+        elif has_history:
+            hint += f"; {undo} takes back the rest, or says what is in the way"
         kept = [key for each in self._writes if is_new(each) and going_back.is_kept(key := going_back.key_of(each))]
         stays = f" What may hold data stays: {format_names(map(str, kept))}." if kept else ""
-        if missing:
-            sequel = "\n  ".join([f"It was taken back only in part:{stays}", *missing])
+        if faults:
+            sequel = "\n  ".join([f"It was taken back only in part:{stays}", *faults])
             return "left", sequel, hint
         done = "It was taken back"
         if record.working:
@@ -167,7 +226,8 @@ class Failure:
             live = finish(self._http.get(write.resource, write.name, write.namespace))
         except NotFound:
             live = None
-        return is_changed(write) and is_changed(write._replace(after=live))
+        rest = remaining(write)
+        return bool(write.done) or (is_changed(rest) and is_changed(rest._replace(after=live)))
 
     def _is_first_release(self, changes: Sequence[Edit] | None) -> bool:
         """Whether this run of the release and all earlier runs have only created objects.
@@ -175,21 +235,18 @@ class Failure:
         The deletion of a stuck pod is ignored.
         """
         if changes is None:
-            return (
-                all(each.before is None for each in self._writes if is_changed(each)) and not self._turn.record.working
-            )
+            return not any(map(existed, filter(is_changed, self._writes))) and not self._turn.record.working
         edits = (each for each in changes if not (each.resource == "pods" and each.verb == "delete"))
         first = {Key.of_change(each): each.operation for each in edits}
         return all(each == "create" for each in first.values()) and not self._turn.record.working
 
-    def earlier_rollback_risk(self, entry: str) -> str:
+    def earlier_rollback_risk(self) -> str:
         """Why the release's earlier runs make a rollback unsafe, or "". Raises ApiError.
 
         The evidence is in the pods of those runs, so call this before the current run replaces the pods.
         """
-        changes = going_back.entry_changes(self._http, entry)
-        edited = {Key.of_change(each) for each in changes or ()}
-        writes = [each for each in self._writes if changes is None or going_back.key_of(each) in edited]
+        new_versions = (each for each in self._writes if each.done and not runs_same_program(each, self._writes))
+        writes = [each for each in new_versions if is_new(remaining(each)) or has_new_template(remaining(each))]
         return next(self._rollback_risks(writes, None, set(map(ref_of_write, writes))), "")
 
     def _new_versions(self) -> Iterator[Write]:
@@ -200,7 +257,7 @@ class Failure:
         for write in self._writes:
             if write.before and (is_new(write) or has_new_template(write)):
                 rollout = read_rollout(self._http, ref_of_write(write)) if runs_now(write.before) else None
-                if rollout is None or _is_unchanged(write.before, rollout.workload):
+                if not (_was_started_earlier(write) or _has_new_pods(write, rollout)):
                     continue
             if not runs_same_program(write, self._writes):
                 yield write
@@ -226,57 +283,52 @@ class Failure:
                 for volume in writable_volumes(pod, containers, record.claims):
                     yield f"the new version of {self._change.title(ref)} has run on {volume}"
 
-    def _restarted_readers(self) -> Iterator[Object]:
-        """The workloads that were restarted for a changed configuration.
+    def _restarted_readers(self) -> Iterator[tuple[str, str]]:
+        """The workloads that were restarted for a changed configuration, each with the digest of its template.
 
         They are restarted once more when their configuration is rolled back.
         """
         for write in readers(self._writes, are_restarted=True):
             rollout = read_rollout(self._http, ref_of_write(write))
-            if rollout and write.before and not _is_unchanged(write.before, rollout.workload):
-                yield rollout.workload
+            if rollout and (Effect.RELOADED in write.done or _has_new_pods(write, rollout)):
+                yield str(ref_of_write(write)), template_digest(rollout.workload)
 
-    def _switched_workloads(self) -> Iterator[Object]:
+    def _switched_workloads(self) -> Iterator[str]:
         """The workloads whose pod addresses a rollback would change.
 
         A workload is skipped if its old pods still serve and no new pod is ready, because a rollback keeps those pods.
         """
         for write in self._writes:
-            if write.before and runs_now(write.before) and str(ref_of_write(write)) in self._turn.record.started:
-                rollout = read_rollout(self._http, ref_of_write(write))
-                if rollout is None or _is_unchanged(write.before, rollout.workload):
+            ref = ref_of_write(write)
+            if existed(write) and str(ref) in self._turn.record.started:
+                rollout = read_rollout(self._http, ref)
+                if rollout is None or not (_was_started_earlier(write) or _has_new_pods(write, rollout)):
                     continue
                 if any(map(is_ready, rollout.new_pods)) or not rollout.is_served_by_old_pods:
-                    yield write.before
+                    yield str(ref)
 
     def _go_back(self, entry: str, changes: Sequence[Edit] | None) -> list[str]:
         checks = self._rollback_checks()
         if changes is None:
             return going_back.restore(self._http, entry, self._writes, checks)
         # The history keeps a Secret's values only if they are encrypted, so restore other Secrets from memory.
-        lost = {Key.of_change(each) for each in changes if each.values_lost}
+        staying = self._turn.record.way_back.staying_among(changes)
+        lost = {Key.of_change(each) for each in changes if each.values_lost} - staying
         secrets = [each for each in self._writes if each.resource == SECRETS and going_back.key_of(each) in lost]
         missing = going_back.restore(self._http, entry, secrets, checks)
-        restored = set(map(going_back.key_of, secrets))
-        return missing + going_back.undo_entry(self._http, entry, self._options.timeout_seconds, checks, restored)
+        left_out = {*map(going_back.key_of, secrets), *staying}
+        return missing + going_back.undo_entry(self._http, entry, self._options.timeout_seconds, checks, left_out)
 
-    def _go_back_in_part(self, entry: str, changes: Sequence[Edit], workloads: Sequence[Object]) -> list[str]:
-        """Roll back only these workloads. Routes are rolled back too, unless they lead to a new version that stays."""
-        self._guard()
+    def _partial_way_back(self, changes: Sequence[Edit], workloads: Sequence[Object]) -> WayBack:
+        """A rollback of only these workloads. Routes go back too, unless they lead to a new version that stays."""
         refs = set(map(ref_of, workloads))
         started = (each for each in self._writes if str(ref_of_write(each)) in self._turn.record.started)
         staying = [each.after for each in started if ref_of_write(each) not in refs]
         routes = [each for each in self._writes if is_routing(each.after or each.before or {})]
         leaving = [each for each in routes if not any(selects(each.after, workload) for workload in staying)]
         leaving += [each for each in self._writes if ref_of_write(each) in refs]
-        switched = [each for each in self._switched_workloads() if ref_of(each) in refs]
         left_out = set(map(Key.of_change, changes)) - set(map(going_back.key_of, leaving))
-        missing = going_back.undo_entry(
-            self._http, entry, self._options.timeout_seconds, self._rollback_checks(), left_out
-        )
-        missing += self._faults_after_going_back(switched, refs)
-        names = format_names(sorted(map(self._change.title, refs)))
-        return [f"Only {names} went back, as you have asked.", *(f"  {each}" for each in missing)]
+        return WayBack(only=sorted(map(str, refs)), staying=sorted(each.arguments for each in left_out))
 
     def _rollback_checks(self) -> going_back.Checks:
         probes = self._probes([each.before for each in self._writes if each.before])
@@ -290,9 +342,9 @@ class Failure:
             return None
         return probes
 
-    def _faults_after_going_back(
-        self, switched: Sequence[Object], only: Collection[ObjectRef] = (), restarted: Sequence[Object] = ()
-    ) -> list[str]:
+    def _faults_after_going_back(self) -> list[str]:
+        record = self._turn.record
+        way_back = record.way_back
         items = []
         for write in self._writes:
             with suppress(NotFound):
@@ -302,17 +354,19 @@ class Failure:
         # in its back-off.
         switching.newcomers = set(map(ref_of, items))
         lasting = (ref_of(each) for each in items if runs_now(each) and each["kind"] not in ("Job", "Pod"))
-        awaited = set(only or (each for each in lasting if str(each) in self._turn.record.working))
+        awaited = {each for each in lasting if str(each) in (way_back.only or record.working)}
+        switched = [each for each in items if str(ref_of(each)) in way_back.switched]
+        reloaded = {ref: way_back.reloaded[str(ref)] for ref in map(ref_of, items) if str(ref) in way_back.reloaded}
         # These workloads are rolled back together with their servers, so they may have cached the failed version's
         # address.
         followers = {ref_of(each) for each in filter(has_rollouts, items) if self._change.must_follow(each, switched)}
         probes = self._probes(items) or Probes(self._http, [])
         stale_addresses = StaleAddresses(self._http, self._change, self._options, switching, probes)
         try:
-            switching.await_restarts(restarted)
+            switching.await_restarts(reloaded)
             switching.wait_for(awaited - followers)
-            with one_command(f"{self._change.command} (restart after going back)", is_separate=True):
-                stale_addresses.begin(switched)
+            with one_command(self._change.command + going_back.RESTART_SUFFIX, is_separate=True):
+                stale_addresses.begin(switched, record.restart_time)
                 switching.wait_for(awaited & followers)
                 return _bad_entrances(probes, stale_addresses, switching)
         except Fault as fault:
@@ -340,5 +394,14 @@ def _is_same(known: ObjectRef, given: ObjectRef) -> bool:
     return (known.kind, known.name) == (given.kind, given.name) and given.namespace in ("", known.namespace)
 
 
-def _is_unchanged(before: Object, live: Object) -> bool:
-    return uid_of(live) == uid_of(before) and at(live, "spec", "template") == at(before, "spec", "template")
+def _was_started_earlier(write: Write) -> bool:
+    """Whether an earlier run of the release has given a workload new pods."""
+    return bool(write.done & (CREATING | REPLACING_PODS))
+
+
+def _has_new_pods(write: Write, rollout: Rollout | None) -> bool:
+    """Whether a workload has got new pods since this run began."""
+    if rollout is None:
+        return False
+    live = rollout.workload
+    return uid_of(live) != uid_of(write.before) or at(live, "spec", "template") != at(write.before, "spec", "template")

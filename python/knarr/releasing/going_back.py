@@ -16,10 +16,10 @@ from knarr.client.wire import finish
 from knarr.conventions.release_gate import Check, gate_annotation
 from knarr.kits.objects import Object, annotations_of, uid_of
 from knarr.planning.writes import Write
-from knarr.releasing.writes import has_rollouts, is_changed, is_new
+from knarr.releasing.writes import Effect, has_rollouts, is_changed, is_new, remaining
 from knarr.undo import UndoFailed
 from knarr.undo.choice import command_of
-from knarr.undo.objects import Key, is_by_undo, undone_entry
+from knarr.undo.objects import Key, undone_entry
 from knarr.undo.recreation import new_body
 from knarr.undo.reversal import merge_patch, reverse
 from knarr.undo.run import Request, undo
@@ -27,6 +27,8 @@ from knarr.undo.run import Request, undo
 #: Deleting objects of these kinds could delete data, so they stay even if the release has created them.
 _KEPT: Final = (resources.NAMESPACES, resources.PERSISTENT_VOLUME_CLAIMS, resources.PERSISTENT_VOLUMES)
 _RECENT_CHANGES: Final = 20
+#: Ends the history's name for the command that restarts proxies after a rollback.
+RESTART_SUFFIX: Final = " (restart after going back)"
 
 Checks = Callable[[Object], list[Check]]
 
@@ -50,8 +52,9 @@ def entry_changes(http: HttpClient, entry: str) -> list[Change] | None:
         return None
 
 
-def is_last_edit(http: HttpClient, entry: str, changes: Sequence[Change], *, despite_undo: bool) -> bool:
-    """Whether this history entry is still the last edit of each of its objects. Raises ApiError."""
+def later_edits(http: HttpClient, changes: Sequence[Change]) -> list[Change]:
+    """The latest edits of these changes' objects that came after them. Raises ApiError."""
+    edits = []
     for key, revision in {Key.of_change(each): each.revision for each in reversed(changes)}.items():
         later = read_changes(
             http,
@@ -62,11 +65,12 @@ def is_last_edit(http: HttpClient, entry: str, changes: Sequence[Change], *, des
             name=key.name,
             after=revision,
         )
-        for each in finish(later):
-            is_own_undo = despite_undo and is_by_undo(each) and undone_entry(each) == entry
-            if each.subresource not in ("scale", "status") and not is_own_undo:
-                return False
-    return True
+        edits += [each for each in finish(later) if each.subresource not in ("scale", "status")]
+    return edits
+
+
+def is_part_of_rollback(edit: Change, entry: str) -> bool:
+    return undone_entry(edit) == entry or edit.command.endswith(RESTART_SUFFIX)
 
 
 def undo_entry(http: HttpClient, entry: str, seconds: float, checks: Checks, done: Collection[Key] = ()) -> list[str]:
@@ -105,9 +109,10 @@ def _with_gate(item: Object, checks: Checks) -> Object:
 
 def restore(http: HttpClient, entry: str, writes: Sequence[Write], checks: Checks) -> list[str]:
     """Take back these writes without the history. Returns what was not taken back. Raises ConnectionFailed."""
-    missing = []
+    earlier = (each for each in writes if Effect.CHANGED in each.done and not is_kept(key_of(each)))
+    missing = [f"{key_of(each)} stays as an earlier run of the release has left it" for each in earlier]
     with one_command(command_of(entry, None), is_separate=True):
-        for write in sorted(filter(is_changed, writes), key=lambda each: each.before is None):
+        for write in sorted(filter(is_changed, map(remaining, writes)), key=lambda each: each.before is None):
             try:
                 missing += _restore(http, write, checks)
             except ConnectionFailed:

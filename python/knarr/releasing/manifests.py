@@ -24,13 +24,18 @@ from knarr.diagnosis.data_table import data_table
 from knarr.kits.objects import Object, name_of, namespace_of
 from knarr.planning.writes import Write
 from knarr.releasing.change import Change, Switch
+from knarr.releasing.earlier_runs import EarlierRuns
 from knarr.releasing.errors import Fault, ReleaseFailed
 from knarr.releasing.preparing import located
 from knarr.releasing.writes import (
+    Effect,
+    existed,
     has_new_template,
     is_changed,
+    is_new,
     is_routing,
     only_widens_access,
+    remaining,
     runs_now,
     selects,
     stops_first,
@@ -90,20 +95,27 @@ class ManifestChange(Change):
     def scope(self) -> list[ObjectRef]:
         return [each.ref for each in self._manifests]
 
-    def writes(self) -> list[Write]:
+    def wanted(self) -> list[Object]:
+        return [each.item for each in self._manifests]
+
+    def writes(self, earlier: EarlierRuns) -> list[Write]:
+        self._writes = {}
         for manifest in self._manifests:
-            ref = manifest.ref
-            try:
-                before = finish(self._http.get(manifest.resource, ref.name, ref.namespace))
-            except NotFound:
-                before = None
-            self._writes[ref] = Write(
-                manifest.resource, ref.namespace, ref.name, before, self._dry_run_result(manifest, before)
-            )
+            self._writes[manifest.ref] = earlier.mark(self._write_of(manifest, earlier))
         self._removals = list(self.stale([each.before for each in self._writes.values() if each.before]))
         removals = [Write(each.resource, *each.ref[2:], each.item, None) for each in self._removals]
         self._check_successors()
         return [*self._writes.values(), *removals]
+
+    def _write_of(self, manifest: Manifest, earlier: EarlierRuns) -> Write:
+        ref = manifest.ref
+        try:
+            before = finish(self._http.get(manifest.resource, ref.name, ref.namespace))
+        except NotFound:
+            before = None
+            if manifest.resource == resources.JOBS and (job := earlier.vanished_job(self._http, ref)):
+                return Write(manifest.resource, ref.namespace, ref.name, job, job)
+        return Write(manifest.resource, ref.namespace, ref.name, before, self._dry_run_result(manifest, before))
 
     def _check_successors(self) -> None:
         """Refuse a new workload that shares a claim with a removed one.
@@ -166,8 +178,8 @@ class ManifestChange(Change):
             return only_widens_access(write)
         if not runs_now(write.after):
             return True
-        services = (each.before for each in self._writes.values() if each.resource == resources.SERVICES)
-        is_unseen = write.before is None and not any(selects(each, write.after) for each in services)
+        services = (each for each in self._writes.values() if each.resource == resources.SERVICES)
+        is_unseen = not existed(write) and not any(existed(x) and selects(x.before, write.after) for x in services)
         return is_unseen and write.resource != resources.JOBS
 
     def _follow_new_pods(self, switch: Switch) -> None:
@@ -182,8 +194,9 @@ class ManifestChange(Change):
         ]
 
         def must_follow(service: Write) -> bool:
-            is_own = (selects(service.before, each.before) and selects(service.after, each.after) for each in serving)
-            return service.resource == resources.SERVICES and any(is_own)
+            # After an earlier run's write, the labels of the old pods are no longer known.
+            earlier = (each for each in serving if Effect.TEMPLATE in each.done or selects(service.before, each.before))
+            return service.resource == resources.SERVICES and any(selects(service.after, x.after) for x in earlier)
 
         self._write_where(switch, must_follow)
 
@@ -193,7 +206,8 @@ class ManifestChange(Change):
         for manifest in due:
             gated = manifest._replace(item=switch.gated(manifest.item))
             try:
-                self.results[manifest.ref] = self.write(self._http, gated, is_trial=False)
+                started = _started_job(self._writes[manifest.ref])
+                self.results[manifest.ref] = started or self.write(self._http, gated, is_trial=False)
                 switch.note_written(self.results[manifest.ref])
             except ConnectionFailed:
                 raise
@@ -202,6 +216,12 @@ class ManifestChange(Change):
                     f"the cluster rejects {self.title(manifest.ref)}: {error.message}", manifest.item
                 ) from error
         return [each.item for each in due]
+
+
+def _started_job(write: Write) -> Object | None:
+    """The Job that an earlier run has created. It may delete itself at any time, and a write would then recreate it."""
+    is_started = write.resource == resources.JOBS and is_new(write) and not is_changed(remaining(write))
+    return write.before if is_started else None
 
 
 def _rank(manifest: Manifest) -> int:

@@ -15,11 +15,11 @@ from knarr.conventions.workload_kinds import ROLLOUT_KINDS
 from knarr.kits.objects import annotations_of, name_of
 from knarr.planning.writes import Write
 from knarr.releasing.survey import list_all
-from knarr.releasing.writes import has_new_template, has_rollouts, is_new, pod_spec_of, ref_of_write
+from knarr.releasing.writes import has_new_data, has_new_template, has_rollouts, is_new, pod_spec_of, ref_of_write
 
 
-def with_other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]:
-    """These writes, plus a no-op write for each reader outside the release, so that the release watches it too.
+def other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]:
+    """A no-op write for each reader outside these writes, so that the release watches it too.
 
     Raises ApiError.
     """
@@ -31,7 +31,7 @@ def with_other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]
         for resource in workload_resources(ROLLOUT_KINDS)
         for item in list_all(http, resource, namespace) or ()
     ]
-    return [*writes, *(each for each in others if ref_of_write(each) not in own and _reads(each, changed))]
+    return [each for each in others if ref_of_write(each) not in own and _reads(each, changed)]
 
 
 def unlisted_readers(http: HttpClient, writes: Sequence[Write]) -> list[str]:
@@ -55,14 +55,7 @@ def readers(writes: Sequence[Write], *, are_restarted: bool) -> list[Write]:
 
 
 def _changed_configuration(writes: Sequence[Write]) -> set[tuple[str, str, str]]:
-    return {
-        (each.resource.kind, each.namespace, each.name)
-        for each in writes
-        if each.resource.kind in ("ConfigMap", "Secret")
-        and each.before
-        and each.after
-        and any(each.before.get(field) != each.after.get(field) for field in ("data", "binaryData"))
-    }
+    return {(each.resource.kind, each.namespace, each.name) for each in writes if has_new_data(each)}
 
 
 def _reads(write: Write, configuration: set[tuple[str, str, str]]) -> bool:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime
 from typing import Final
 
 from knarr.client.http import HttpClient
@@ -21,7 +20,7 @@ from knarr.releasing.probes import Probes
 from knarr.releasing.rollouts import container_statuses, read_rollout, resource_of
 from knarr.releasing.switching import Switching
 from knarr.releasing.trials import Trial
-from knarr.releasing.writes import RESTARTED_AT
+from knarr.releasing.writes import RESTARTED_AT, new_restart_time
 
 _SLACK_SECONDS: Final = 15.0
 _NO_UPSTREAM: Final = (0, 502, 503, 504)  # 0: the proxy still waits for the old address.
@@ -55,17 +54,18 @@ class StaleAddresses:
         self._suspects: list[Object] = []
         self._since = 0.0
 
-    def begin(self, replaced: Sequence[Object], fresh: Iterable[ObjectRef] = ()) -> None:
+    def begin(self, replaced: Sequence[Object], restart_time: str, fresh: Iterable[ObjectRef] = ()) -> None:
         """Restart the clients that are known to cache the addresses of the `replaced` workloads.
 
         Call this once those workloads have their new pods.
+        restart_time: an earlier run may have restarted a client with this time. That client keeps its pods.
         fresh: the workloads that need no restart, because they were started after their servers.
         """
         self._clients = self._change.clients() if replaced else []
         left_out = set(fresh)
         stale = [each for each in self._clients if ref_of(each) not in left_out]
         self._suspects = [each for each in stale if self._is_suspect(each, replaced)]
-        self._restart_in_order(replaced, stale)
+        self._restart_in_order(replaced, stale, restart_time)
 
     def _is_suspect(self, client: Object, replaced: Sequence[Object]) -> bool:
         """Whether a client may have kept a replaced pod's address.
@@ -75,7 +75,7 @@ class StaleAddresses:
         servers = (each for each in replaced if ref_of(each) != ref_of(client) and self._probes.trials_before(each))
         return any(map(_status, self._probes.trials_before(client))) and any(servers)
 
-    def _restart_in_order(self, replaced: Sequence[Object], clients: Sequence[Object]) -> None:
+    def _restart_in_order(self, replaced: Sequence[Object], clients: Sequence[Object], restart_time: str) -> None:
         """Restart clients in order. A restart changes an address too, so a proxy restarts after any proxy behind it."""
         self._since = time.monotonic()
         self._replaced += [each for each in replaced if self._probes.trials_before(each)]
@@ -85,8 +85,8 @@ class StaleAddresses:
         first = [each for each in known if not self._change.must_follow(each, known)] or known
         for each in first:
             self._options.say(f"restarting {self._change.title(ref_of(each))}, so that it finds the new containers")
-        self._restart(first)
-        self._restart_in_order([*replaced, *first], [each for each in clients if each not in first])
+        self._restart(first, restart_time)
+        self._restart_in_order([*replaced, *first], [each for each in clients if each not in first], restart_time)
 
     @property
     def old_pod_may_hide_fault(self) -> bool:
@@ -114,20 +114,19 @@ class StaleAddresses:
             return False
         for each in found:
             self._options.warn(self._change.restart_warning(each))
-        self._restart(found)
-        self._restart_in_order(found, [each for each in self._clients if each not in found])
+        restart_time = new_restart_time()
+        self._restart(found, restart_time)
+        self._restart_in_order(found, [each for each in self._clients if each not in found], restart_time)
         self._probes.forget_faults()
         return True
 
-    def _restart(self, workloads: Sequence[Object]) -> None:
+    def _restart(self, workloads: Sequence[Object], restart_time: str) -> None:
         self._suspects = [each for each in self._suspects if each not in workloads]
         for workload in workloads:
             ref = ref_of(workload)
             resource = resource_of(ref)
             template = finish(self._http.get(resource, ref.name, ref.namespace))["spec"]["template"]
-            template["metadata"]["annotations"] = annotations_of(template) | {
-                RESTARTED_AT: datetime.now(UTC).isoformat()
-            }
+            template["metadata"]["annotations"] = annotations_of(template) | {RESTARTED_AT: restart_time}
             gate = gate_annotation(template, without_paths(self._probes.gate_for(workload)))
             patch = {"metadata": {"annotations": gate}, "spec": {"template": {"metadata": template["metadata"]}}}
             self._switching.sleep(0)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -22,7 +22,7 @@ from knarr.releasing.change import Options
 from knarr.releasing.errors import Fault
 from knarr.releasing.rollouts import Rollout, container_statuses, read_deleted_job, read_rollout
 from knarr.releasing.symptoms import RESTARTS_MAX, symptoms
-from knarr.releasing.writes import deletes_itself, runs_now
+from knarr.releasing.writes import deletes_itself, runs_now, template_digest
 from knarr.undo.stuck_pods import delete_stuck_pods
 
 POLL_SECONDS: Final = 0.2
@@ -48,6 +48,7 @@ class Switching:
         self.earlier_pods: set[str] = set()  # the uids of the pods that stay when a workload is only scaled
         self.rollouts: dict[ObjectRef, Rollout] = {}  # as last seen
         self.is_patient = True  # Whether a new pod may exit a few times while it waits for another workload.
+        self.on_namespace: Callable[[], object] = lambda: None  # called after the write of a namespace
         self._http = http
         self._options = options
         self._title = title
@@ -80,6 +81,8 @@ class Switching:
     def note_written(self, item: Object) -> None:
         if item.get("kind") == "Job":
             self.rollouts[ref_of(item)] = Rollout(item, [], [])
+        elif item.get("kind") == "Namespace":
+            self.on_namespace()
 
     def note_old_ports(self, rollout: Rollout) -> None:
         """Note the ports on which the old pods listen, before the first write. Only knarr's nodes report them."""
@@ -106,20 +109,19 @@ class Switching:
                     raise self._timeout(unfinished[0])
             self.sleep(POLL_SECONDS)
 
-    def await_restarts(self, workloads: Sequence[Object]) -> None:
+    def await_restarts(self, digests: Mapping[ObjectRef, str]) -> None:
         """Wait until a controller has restarted these workloads for their new configuration.
 
-        workloads: as they were before.
+        digests: of their templates before the restart.
         """
         end = time.monotonic() + _RESTART_SECONDS
-        for workload in workloads:
-            ref = ref_of(workload)
+        for ref, digest in digests.items():
             while time.monotonic() < end and (rollout := self.retry_read(partial(read_rollout, self._http, ref))):
-                if rollout.workload["spec"]["template"] != workload["spec"]["template"]:
+                if template_digest(rollout.workload) != digest:
                     self.follow(ref)
                     break
                 self.sleep(POLL_SECONDS)
-        self.wait(workloads)
+        self.wait_for(self.followed.intersection(digests))
 
     def follow(self, ref: ObjectRef) -> None:
         """Start following a workload whose pod template has changed."""

@@ -40,7 +40,7 @@ class Session:
         check_project(self.stored, request, selected)
         options = Options(timeout_seconds=120, watch_seconds=0, accept=accept)
         output = Output(self.show, self.warnings.append)
-        self.change = release_project(self.stored, Prepared(selected), request, output, options)
+        self.change = release_project(self.stored, lambda: Prepared(selected), request, output, options)
         actions = ("creating", "updating", "unchanged", "running again", "removed")
         return [line for line in self.lines if line.endswith(actions)]
 

@@ -30,5 +30,5 @@ def test_a_stopping_pod_may_hide_a_stale_address(monkeypatch, new_pods, old_pods
     change = SimpleNamespace(clients=lambda: [PROXY], must_follow=lambda *_: False)
     probes = SimpleNamespace(trials_before=lambda _: [SimpleNamespace(inside=Answer("open", 200))])
     addresses = stale_addresses.StaleAddresses(None, change, Options(), None, probes)
-    addresses.begin([WEB])
+    addresses.begin([WEB], "now")
     assert addresses.old_pod_may_hide_fault == expected

@@ -317,7 +317,7 @@ def test_an_administrator_of_one_namespace_can_release(cluster: Cluster, client:
     "lack",
     [
         ("knarr.client.history.HISTORY_PATH", "/knarr/v1/absent"),
-        ("knarr.releasing.transaction.entry_of", lambda *_: "0" * 10),
+        ("knarr.releasing.beginning.entry_of", lambda *_: "0" * 10),
     ],
     ids=["no history", "no entry"],
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
@@ -138,9 +139,10 @@ def bring_up(
         timeout_seconds=timeout, watch_seconds=watch, accept=accept, rollback=rollback, say=say, warn=warn
     )
     with project_in_cluster(project.name, namespace) as stored:
-        prepared = prepare(stored, request, data_directory(open_session().kubeconfigs), output, seconds=timeout)
+        data_dir = data_directory(open_session().kubeconfigs)
+        prepare_project = partial(prepare, stored, request, data_dir, output, seconds=timeout)
         try:
-            change = release_project(stored, prepared, request, output, options)
+            change = release_project(stored, prepare_project, request, output, options)
         except ReleaseFailed as failure:
             for text in failure.details:
                 say(f"\n{text}\n")
@@ -155,7 +157,7 @@ def bring_up(
             raise Refusal("\n".join([*change.earlier_faults, outcome]), hint)
         if change.doubt:
             say(str(change.doubt))
-        components = prepared.application.components
+        components = change.differences.components
         addresses = Addresses(stored, warn, Clock())
         return _Result(
             project=project.name,
