@@ -31,7 +31,8 @@ WAYS = (Killed, KeyboardInterrupt, lost_connection)
 class CuttingWire(Blocking):
     """Raises an error when its nth write has reached the server. Only after Ctrl-C do later requests get through."""
 
-    def __init__(self, writes=-1, error=lost_connection):
+    def __init__(self, writes=-1, error=lost_connection, *, counts_leases=True):
+        self._counts_leases = counts_leases
         self.count = 0
         self._writes = writes
         self._error = error
@@ -44,7 +45,8 @@ class CuttingWire(Blocking):
         if self.has_cut and self._error is not KeyboardInterrupt:
             raise lost_connection()
         result = await super().do(method, *arguments, **options)
-        if not self.has_cut and _is_write(*arguments[:3], result=result):
+        is_counted = self._counts_leases or "/leases" not in str(arguments[1:2])
+        if not self.has_cut and is_counted and _is_write(*arguments[:3], result=result):
             self.count += 1
             if self.has_cut:
                 raise self._error()
@@ -57,7 +59,9 @@ def _is_write(verb="GET", path="", body=None, *, result):
         return False
     if "/leases" in path:
         return verb != "DELETE" and threading.current_thread().name != "release-lease"
-    sent, stored = (at(each, "metadata", "resourceVersion") if isinstance(each, dict) else "" for each in (body, result))
+    sent, stored = (
+        at(each, "metadata", "resourceVersion") if isinstance(each, dict) else "" for each in (body, result)
+    )
     return not sent or sent != stored
 
 
@@ -77,7 +81,9 @@ def end_state(http, namespace):
         for each in finish(http.list(resource, namespace))["items"]
         if not is_terminating(each)
     )
-    images = {name_of(x): (_template(x)["spec"]["containers"][0]["image"], x["spec"].get("replicas")) for x in workloads}
+    images = {
+        name_of(x): (_template(x)["spec"]["containers"][0]["image"], x["spec"].get("replicas")) for x in workloads
+    }
     starts = Counter(
         each.typed_name
         for each in finish(read_changes(http, namespace=namespace, include="all"))

@@ -14,6 +14,8 @@ from knarr.kits.objects import Object, annotations_of, at, has_ended, is_termina
 
 #: A workload's annotation that names its dependencies, so that the start order is known without the Compose file.
 DEPENDS_ON: Final = "knarr.dev/depends-on"
+#: A workload's annotation: the time from a container's start until Docker would call it unhealthy.
+HEALTH_SECONDS: Final = "knarr.dev/health-seconds"
 
 
 def dependencies_of(workload: Object) -> list[str]:

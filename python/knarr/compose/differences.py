@@ -9,6 +9,7 @@ from typing import Final
 from knarr.cluster.refusal import Refusal
 from knarr.compose import bind_directories, checks, handover, identity
 from knarr.compose.component import Component
+from knarr.compose.deployed import HEALTH_SECONDS
 from knarr.compose.hidden_data import Release, find_hidden_data
 from knarr.compose.image_data import Move
 from knarr.compose.names import object_name, reference_to
@@ -115,6 +116,8 @@ class Differences:
             handover.keep_port_names(each, self.present)
             names = " ".join(object_name(other.title) for other in each.dependencies)
             each.workload["metadata"].setdefault("annotations", {})[DEPENDS_ON] = names
+            if each.health_seconds_max:
+                each.workload["metadata"]["annotations"][HEALTH_SECONDS] = str(each.health_seconds_max)
         for item in (*self.new, *self.objects()):
             item["metadata"]["namespace"] = self._stored.namespace
 
@@ -224,12 +227,15 @@ class Differences:
             obstacle = self.placements.of[component.title].obstacle
             if not obstacle or component.workload["spec"].get("replicas") == 0:
                 continue
-            if component.title in self.replaced:
+            present = self.present_of(component.workload)
+            is_needed = component.title in dependencies_of(self.components, self.replaced)
+            is_unfinished = component.is_awaited and not is_condition_true(present or {}, "Complete")
+            if component.title in self.replaced or (is_needed and is_unfinished):
                 hint = (
                     "nothing was changed; `knarr why` says what the node lacks. Or name the other services after `up`"
                 )
                 raise Refusal(obstacle, hint)
-            status = at(self.present_of(component.workload), "status") or {}
+            status = at(present, "status") or {}
             if not any(status.get(key) for key in ("readyReplicas", "ready", "succeeded")):
                 yield component.title, obstacle
 

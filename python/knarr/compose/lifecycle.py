@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
 from typing import Final
 
 from knarr.client import resources
@@ -12,13 +11,15 @@ from knarr.client.errors import NotFound
 from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say, wait_until
+from knarr.compose import silent_nodes
 from knarr.compose.deployed import Deployed, container_status, dependencies_of, dependents_first, is_running
 from knarr.compose.image_records import recorded_image
 from knarr.compose.mounts import TEMPORARY_PATH
 from knarr.compose.names import reference_to
-from knarr.compose.progress import RESTARTS_MAX, current_replica_set, owned_by
+from knarr.compose.progress import current_replica_set, owned_by
 from knarr.compose.removal import require_no_last_copies
 from knarr.compose.restarts import COMPLETED, HEALTHY
+from knarr.compose.start_watch import StartWatch
 from knarr.compose.stored import STOPPED_REPLICAS
 from knarr.compose.waiting import Show
 from knarr.diagnosis.data_table import mounts_of
@@ -26,7 +27,6 @@ from knarr.kits.deadline import Deadline
 from knarr.kits.objects import (
     Object,
     annotations_of,
-    at,
     has_ended,
     is_active,
     is_condition_true,
@@ -35,8 +35,8 @@ from knarr.kits.objects import (
     name_of,
 )
 from knarr.releasing.images import ImageFinder
+from knarr.releasing.writes import RESTARTED_AT, new_restart_time
 
-_RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
 #: The server adds these labels to a Job's template. They name that one Job.
 _JOB_LABELS: Final = (
     "controller-uid",
@@ -44,7 +44,6 @@ _JOB_LABELS: Final = (
     "batch.kubernetes.io/controller-uid",
     "batch.kubernetes.io/job-name",
 )
-_IMAGE_FAULTS: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 
 
 def _has_finished(job: Object) -> bool:
@@ -117,9 +116,9 @@ class Lifecycle:
                 problem = f"--timeout can only shorten the {allowed} seconds that {self._title(each)} has to stop"
                 raise Refusal(problem, "set `stop_grace_period` in the file, and run `knarr compose up`")
             if recorded_image(each) is None:
-                self._check_image_volumes(each)
+                self._check_image_volumes(each, is_confirmed)
 
-    def _check_image_volumes(self, workload: Object) -> None:
+    def _check_image_volumes(self, workload: Object, is_confirmed: bool) -> None:
         """Raise Refusal if a running container has nothing mounted at a VOLUME path of its image.
 
         Release 0.5 gave such a path no claim, so its files would be lost with the container.
@@ -131,7 +130,10 @@ class Lifecycle:
             finder = ImageFinder(self._stored.client, pod, pods=[pod])
             config = finder.find(wanted, looks_only=True)[container["name"]].config
             if config is None:
-                self._say(f"warning: cannot read the image of {title}. Files in a VOLUME without `volumes` are lost")
+                problem = f"cannot read the image of {title}, so files in a VOLUME without `volumes` may be lost"
+                if not is_confirmed:
+                    raise Refusal(problem, "first run `knarr compose up`. To stop it anyway, add --yes")
+                self._say(f"warning: {problem}")
                 return
             mounted = mounts_of(container)
             if paths := [each for each in config.volumes if each not in mounted and not TEMPORARY_PATH.fullmatch(each)]:
@@ -149,13 +151,17 @@ class Lifecycle:
 
     def _await_stop(self, workload: Object) -> None:
         def pending() -> str:
+            present = self._stored.find(workload["kind"], name_of(workload))
+            if present and not is_stopped(present):
+                raise Refusal(f"something else has started {self._title(workload)} again")
             return ", ".join(reference_to(each) for each in self._pods(workload) if not has_ended(each))
 
         wait_until(f"{self._title(workload)} to stop", pending, self._deadline, self._why_hint(workload), self._say)
 
     def _pods(self, workload: Object) -> list[Object]:
-        """A workload's pods. This also shortens the grace period of the pods that are stopping."""
+        """A workload's pods. This also hurries the pods that are stopping, and fails if one of them never will."""
         pods = self._deployed.pods([name_of(workload)])
+        silent_nodes.abandon_or_refuse(self._stored, pods)
         if self._grace_seconds is not None:
             seconds = max(self._grace_seconds, 1)  # With 0, the pod would vanish while its container still runs.
             for each in pods:
@@ -199,7 +205,7 @@ class Lifecycle:
             metadata: Object = {"annotations": {STOPPED_REPLICAS: None}}
             self._stored.patch(workload, {"metadata": metadata, "spec": {"replicas": replicas}})
         else:
-            metadata = {"annotations": {_RESTARTED_AT: datetime.now(UTC).isoformat()}}
+            metadata = {"annotations": {RESTARTED_AT: new_restart_time()}}
             self._stored.patch(workload, {"spec": {"template": {"metadata": metadata}}})
 
     def _run_again(self, job: Object) -> None:
@@ -213,41 +219,42 @@ class Lifecycle:
         self._stored.create(_copy_of(job))
 
     def _await_start(self, workload: Object, conditions: set[str]) -> None:
-        restarts = {name_of(each): container_status(each).get("restartCount", 0) for each in self._pods(workload)}
+        title = self._title(workload)
+        hint = self._why_hint(workload)
+        watch = StartWatch(self._stored, workload, title, hint, self._pods(workload))
 
         def pending() -> str:
             present = self._stored.find(workload["kind"], name_of(workload))
             if present is None:
-                raise Refusal(f"{self._title(workload)} was removed", "create it with `knarr compose up`")
-            pods = self._pods(workload)
-            if workload["kind"] == "Job":
-                owner: Object | None = present
-                if is_condition_true(present, "Failed"):
-                    raise Refusal(f"{self._title(workload)} failed", self._why_hint(workload))
-                if is_condition_true(present, "Complete") or COMPLETED in conditions:
-                    self._check_pods(workload, pods, restarts)
-                    return "" if _has_finished(present) else "it has not completed"
-            else:
-                owner = current_replica_set(present, self._stored.replica_sets())
-            new = [each for each in owned_by(owner, pods) if is_active(each)] if owner else []
-            self._check_pods(workload, new, restarts)
-            if sum(map(is_running, new)) < present["spec"].get("replicas", 1):
-                return "its containers have not started"
-            if any(each not in new and is_running(each) for each in pods):
-                return "its old containers still run"
-            return "it is not healthy" if HEALTHY in conditions and not all(map(is_ready, new)) else ""
+                raise Refusal(f"{title} was removed", "create it with `knarr compose up`")
+            if is_condition_true(present, "Failed"):
+                raise Refusal(f"{title} failed", hint)
+            if is_condition_true(present, "Complete"):
+                return ""
+            if is_stopped(present):
+                raise Refusal(f"{title} was stopped meanwhile", hint)
+            cause = self._cause_of_delay(present, conditions, watch)
+            if cause:
+                watch.check_start()
+            return cause
 
-        wait_until(f"{self._title(workload)} to start", pending, self._deadline, self._why_hint(workload), self._say)
+        wait_until(f"{title} to start", pending, self._deadline, hint, self._say)
 
-    def _check_pods(self, workload: Object, pods: Sequence[Object], earlier_restarts: dict[str, int]) -> None:
-        for pod in pods:
-            status = container_status(pod)
-            reason = at(status, "state", "waiting", "reason")
-            if reason in _IMAGE_FAULTS:
-                raise Refusal(f"{self._title(workload)} cannot get its image", self._why_hint(workload))
-            restarts = status.get("restartCount", 0)
-            if restarts >= RESTARTS_MAX and (reason or restarts > earlier_restarts.get(name_of(pod), 0)):
-                raise Refusal(f"{self._title(workload)} keeps exiting", self._why_hint(workload))
+    def _cause_of_delay(self, workload: Object, conditions: set[str], watch: StartWatch) -> str:
+        pods = self._pods(workload)
+        is_job = workload["kind"] == "Job"
+        if is_job and COMPLETED in conditions:
+            return "it has not completed"
+        owner = workload if is_job else current_replica_set(workload, self._stored.replica_sets())
+        new = [each for each in owned_by(owner, pods) if is_active(each)] if owner else []
+        if sum(map(is_running, new)) < workload["spec"].get("replicas", 1):
+            return "its containers have not started"
+        if any(each not in new and is_running(each) for each in pods):
+            return "its old containers still run"
+        if HEALTHY in conditions and not all(map(is_ready, new)):
+            watch.check_health(new)
+            return "it is not healthy"
+        return ""
 
     def _why_hint(self, workload: Object) -> str:
         return f"`knarr why {reference_to(workload)} -n {self._stored.namespace}` says why"

@@ -16,25 +16,25 @@ from typing import Final
 from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say, wait_until
+from knarr.compose import silent_nodes
 from knarr.compose.component import Component
 from knarr.compose.deployed import container_status, is_running
 from knarr.compose.names import NAME, PART_OF, new_object, without_empty
 from knarr.compose.progress import owned_by
+from knarr.compose.start_watch import StartWatch
 from knarr.compose.stored import ONE_OFF, RESOURCES, Stored
 from knarr.compose.variables import escape
 from knarr.compose.versions import choose_versions
 from knarr.conventions.image_reports import ImageConfig
 from knarr.kits.deadline import Deadline
-from knarr.kits.objects import Object, at, has_ended, is_condition_true, name_of
+from knarr.kits.objects import Object, at, has_ended, is_condition_true, name_of, reason_and_message
+from knarr.releasing.stalls import is_sign_of_busy_node
 
 #: How long a finished Job is kept if no client removes it. Its log is kept longer.
 _KEPT_SECONDS: Final = 60
 _SHELL: Final = "/bin/sh"
 _SHELL_VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-_START_FAULTS: Final = (
-    *("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"),
-    *("CreateContainerError", "CreateContainerConfigError", "RunContainerError"),
-)
+_RUN_FAULTS: Final = ("CreateContainerError", "RunContainerError", "StartError", "ContainerCannotRun")
 
 
 class CannotStart(Refusal):
@@ -139,24 +139,40 @@ class OneOff:
 
     def await_start(self, deadline: Deadline, say: Say) -> Object:
         """Wait until the container runs or has ended, and return its pod. Raises Refusal."""
+        title = self._component.title
+        hint = f"`knarr events -n {self._stored.namespace}` may say more"
+        assert self._job is not None
+        watch = StartWatch(self._stored, self._job, title, hint)
 
         def pending() -> str:
-            pod = self._pod()
-            if pod is None:
-                return "it has no pod"
-            state = container_status(pod).get("state") or {}
-            fault = state.get("waiting") or state.get("terminated") or {}
-            if fault.get("reason") in (*_START_FAULTS, "StartError", "ContainerCannotRun"):
-                kind = CannotStart if _SHELL in fault.get("message", "") else Refusal
-                raise kind(f"{self._component.title} cannot start: {fault.get('message') or fault['reason']}")
-            if is_running(pod) or has_ended(pod):
-                return ""
-            scheduling = (each.get("message") for each in at(pod, "status", "conditions") or ())
-            return str(fault.get("reason") or next(filter(None, scheduling), "it is pending"))
+            if cause := self._cause_of_delay():
+                try:
+                    watch.check_start()
+                except Refusal:
+                    if self._cause_of_delay():  # The command may have run, and failed, since the first look.
+                        raise
+            return cause
 
-        hint = f"`knarr events -n {self._stored.namespace}` may say more"
-        wait_until(f"{self._component.title} to start", pending, deadline, hint, say)
+        wait_until(f"{title} to start", pending, deadline, hint, say)
         return self._require_pod()
+
+    def _cause_of_delay(self) -> str:
+        """Why the container has not started yet; "" if it has. Raises Refusal if it never will."""
+        if (pod := self._pod()) is None:
+            return "it has no pod"
+        state = container_status(pod).get("state") or {}
+        fault = state.get("waiting") or state.get("terminated") or {}
+        message = fault.get("message", "")
+        is_retried = "waiting" in state and is_sign_of_busy_node(message)
+        if fault.get("reason") in _RUN_FAULTS and not is_retried:
+            kind = CannotStart if _SHELL in message else Refusal
+            raise kind(f"{self._component.title} cannot start: {message or fault['reason']}")
+        if has_ended(pod) and "terminated" not in state:
+            raise Refusal(f"{self._component.title} cannot start: {reason_and_message(pod['status'])}")
+        if is_running(pod) or has_ended(pod):
+            return ""
+        scheduling = (each.get("message") for each in at(pod, "status", "conditions") or ())
+        return str(fault.get("reason") or next(filter(None, scheduling), "it is pending"))
 
     def await_exit_code(self) -> int:
         """Wait for the container's exit code. Raises Refusal if the container has gone without one."""
@@ -166,6 +182,8 @@ class OneOff:
             state: Object | None = at(container_status(pod), "state", "terminated")
             if state is None and has_ended(pod):
                 raise Refusal(f"{self.name} was stopped: {pod['status'].get('message', 'its pod has failed')}")
+            if state is None and silent_nodes.cut_off_pods(self._stored, [pod]):
+                raise Refusal(f"the end of {self.name} is unknown, because {pod['spec']['nodeName']} does not respond")
             return state
 
         wait_until("its end", lambda: "" if ended() else "it runs", Deadline(float("inf")), "")

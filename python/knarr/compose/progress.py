@@ -11,11 +11,10 @@ from knarr.compose.component import Component
 from knarr.compose.restarts import COMPLETED, HEALTHY, STARTED
 from knarr.conventions.release_gate import DRAIN, HoldReason, hold_of
 from knarr.kits.objects import Object, annotations_of, at, controller_uid, is_active, is_terminating
-from knarr.releasing.symptoms import RESTARTS_MAX as RESTARTS_MAX
+from knarr.releasing.symptoms import NO_IMAGE, RESTARTS_MAX, Symptom, start_symptom
 
 STARTING: Final = "starting"
-_LASTING_REASONS: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
-_FAILING_REASONS: Final = (*_LASTING_REASONS, "ErrImagePull", "CrashLoopBackOff", "RunContainerError")
+_FAILING_REASONS: Final = (*NO_IMAGE, "ErrImagePull", "CrashLoopBackOff", "RunContainerError")
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +24,7 @@ class Progress:
     is_done: bool = False
     has_failed: bool = False
     is_restarting: bool = False  # a container has exited, and will start again
+    obstacle: Symptom | None = None  # why a container cannot start
     has_exited: bool = False  # a Deployment's container ended with 0, and the file has no restart policy
     #: The ids of the running containers that are not ready, and of all running containers.
     unready: frozenset[str] = frozenset()
@@ -80,7 +80,7 @@ def _progress_of_pods(component: Component, pods: Sequence[Object]) -> Progress:
     containers = [_container(pod) for pod in pods if is_active(pod)]
     for each in containers:
         code = _exit_code(each)
-        if (reason := _waiting_reason(each)) in _LASTING_REASONS:
+        if (reason := _waiting_reason(each)) in NO_IMAGE:
             return Progress(f"cannot get its image ({reason})", has_failed=True)
         if code == 0 and not component.restarts.is_stated:
             return Progress("exited with code 0", has_exited=True)
@@ -101,6 +101,7 @@ def _progress_of_pods(component: Component, pods: Sequence[Object]) -> Progress:
         text,
         met=frozenset([STARTED] if running or codes else []),
         is_restarting=bool(codes),
+        obstacle=next(filter(None, (start_symptom(each, "") for each in containers)), None),
         unready=frozenset(each.get("containerID", "") for each in unready),
         running=frozenset(each.get("containerID", "") for each in running),
     )
@@ -123,6 +124,8 @@ def of_deployment(
     if standing_rollback(deployment):
         return Progress("did not get ready in time", has_failed=True)
     wanted = deployment["spec"]["replicas"]
+    if not wanted and component.workload["spec"]["replicas"]:
+        return Progress("was stopped meanwhile", has_failed=True)
     own = owned_by(current, pods)
     progress = _progress_of_pods(component, own)
     if progress.has_failed or progress.has_exited:
@@ -154,6 +157,8 @@ def of_job(component: Component, job: Object, pods: Sequence[Object], settled: f
     if "Failed" in conditions:
         codes = [code for pod in own if (code := _exit_code(_container(pod)))]
         return Progress(f"exited with code {codes[-1]}" if codes else "failed", has_failed=True)
+    if at(job, "spec", "suspend"):
+        return Progress("was stopped meanwhile", has_failed=True)
     progress = _progress_of_pods(component, own)
     if not progress.running or progress.unready or progress.has_failed:
         return progress

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
+from knarr.client.resources import PODS
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import wait_until
+from knarr.compose import silent_nodes
 from knarr.compose.deployed import DEPENDS_ON as DEPENDS_ON
 from knarr.compose.deployed import dependents_first
 from knarr.compose.mount_records import changed_annotations
@@ -14,7 +16,7 @@ from knarr.compose.names import object_name, reference_to
 from knarr.compose.stored import DATA, ONE_OFF, ROUTES, WORKLOADS, Stored, service_of
 from knarr.compose.waiting import Show
 from knarr.kits.deadline import Deadline
-from knarr.kits.objects import Object, labels_of, name_of
+from knarr.kits.objects import Object, at, is_active, labels_of, name_of
 from knarr.releasing.missing_data import find_missing_data
 from knarr.releasing.server_checks import NotRead
 
@@ -36,25 +38,36 @@ def require_no_last_copies(stored: Stored, workloads: Sequence[Object]) -> None:
             raise Refusal(each.last_copy, f"{each.rescue_hint}. To stop it anyway, add --yes")
 
 
-def stop_workloads(stored: Stored, workloads: Sequence[Object], show: Show, seconds: float) -> None:
+def stop_workloads(stored: Stored, workloads: Sequence[Object], show: Show, deadline: Deadline) -> None:
     """Stop the workloads, each before the workloads that it depends on. Raises Refusal, ApiError."""
     for claim in stored.own(CLAIM) if workloads else ():
         if annotations := changed_annotations(claim, workloads):
             stored.patch(claim, {"metadata": {"annotations": annotations}})
     for group in dependents_first(workloads):
-        _delete_and_wait(stored, group, seconds)
+        _delete_and_wait(stored, group, deadline)
         for each in group:
             show(name_of(each), "removed")
 
 
-def _stop_one_offs(stored: Stored, staying: Collection[str], seconds: float) -> None:
+def _stop_one_offs(stored: Stored, staying: Collection[str], deadline: Deadline) -> None:
     """Stop the pods of `compose run`, which may hold the volumes."""
 
     def running() -> list[Object]:
         return [each for each in stored.one_offs() if labels_of(each)[ONE_OFF] not in staying]
 
+    def pending() -> str:
+        jobs = running()
+        _hurry_pods(stored, jobs)
+        return ", ".join(map(reference_to, jobs))
+
     stored.delete(running())
-    wait_until("the deletion", lambda: ", ".join(map(reference_to, running())), Deadline(seconds), _hint(stored))
+    wait_until("the deletion", pending, deadline, _hint(stored))
+
+
+def _hurry_pods(stored: Stored, items: Sequence[Object]) -> None:
+    """Deal with the pods of the workloads among these deleted objects, if their nodes do not respond."""
+    if names := {service_of(each) for each in items if each["kind"] in WORKLOADS}:
+        silent_nodes.abandon_or_refuse(stored, [each for each in stored.pods() if service_of(each) in names])
 
 
 def _hint(stored: Stored) -> str:
@@ -66,10 +79,25 @@ def _claims_of(workloads: Sequence[Object]) -> set[str]:
     return {each["persistentVolumeClaim"]["claimName"] for each in volumes if "persistentVolumeClaim" in each}
 
 
-def _delete_and_wait(stored: Stored, items: Sequence[Object], seconds: float) -> None:
+def _delete_and_wait(stored: Stored, items: Sequence[Object], deadline: Deadline) -> None:
+    def pending() -> str:
+        left = stored.remaining(items)
+        _hurry_pods(stored, left)
+        if claims := {name_of(each) for each in left if each["kind"] == CLAIM}:
+            _require_unused(stored, claims)
+        return ", ".join(map(reference_to, left))
+
     stored.delete(items)
-    hint = _hint(stored)
-    wait_until("the deletion", lambda: ", ".join(map(reference_to, stored.remaining(items))), Deadline(seconds), hint)
+    wait_until("the deletion", pending, deadline, _hint(stored))
+
+
+def _require_unused(stored: Stored, claims: set[str]) -> None:
+    """Raises Refusal if a pod that nobody has told to stop holds one of these deleted claims."""
+    for pod in filter(is_active, stored.list_of(PODS, {})):
+        used = claims & {at(each, "persistentVolumeClaim", "claimName") for each in pod["spec"].get("volumes") or ()}
+        if used and pod["spec"].get("nodeName"):
+            problem = f"the volume {min(used)} is deleted only when the pod {name_of(pod)} has stopped using it"
+            raise Refusal(problem, _hint(stored))
 
 
 def down(
@@ -100,15 +128,16 @@ def down(
     deleted = claims if confirm else []
     if names:
         deleted = [each for each in deleted if name_of(each) in _claims_of(workloads) - _claims_of(staying)]
+    one_offs = [each for each in stored.one_offs() if labels_of(each)[ONE_OFF] not in names]
     if not is_confirmed:
-        one_offs = [each for each in stored.one_offs() if labels_of(each)[ONE_OFF] not in names]
         require_no_last_copies(stored, [*workloads, *one_offs])
     if confirm and deleted:
         confirm(deleted)
-    _stop_one_offs(stored, names, seconds)
-    stop_workloads(stored, workloads, show, seconds)
-    _delete_and_wait(stored, others, seconds)
-    _delete_and_wait(stored, deleted, seconds)
+    deadline = Deadline(seconds)
+    _stop_one_offs(stored, names, deadline)
+    stop_workloads(stored, workloads, show, deadline)
+    _delete_and_wait(stored, others, deadline)
+    _delete_and_wait(stored, deleted, deadline)
     for each in deleted:
         show(name_of(each), "volume deleted")
     return [name_of(each) for each in claims if each not in deleted]

@@ -5,26 +5,35 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from knarr.client.errors import Conflict, Forbidden, NotFound
+from knarr.client.errors import Conflict, NotFound
 from knarr.client.protocol import Preconditions
-from knarr.client.resources import NODES, PODS
+from knarr.client.resources import PODS
 from knarr.client.wire import finish
-from knarr.compose.stored import Stored
-from knarr.kits.objects import Object, condition, has_ended, is_ready, name_of, uid_of
+from knarr.cluster.refusal import Refusal
+from knarr.compose.stored import Stored, service_of
+from knarr.kits.objects import Object, has_ended, is_ready, is_terminating, name_of, uid_of
+from knarr.kits.text.wording import command
+from knarr.releasing.stalls import is_silent
 
 
 def cut_off_pods(stored: Stored, pods: Sequence[Object]) -> list[Object]:
     """The pods that are cut off on silent nodes; none if the user may not read nodes. Raises ApiError."""
     suspects = [each for each in pods if each["spec"].get("nodeName") and not is_ready(each) and not has_ended(each)]
-    silent = {name for name in {each["spec"]["nodeName"] for each in suspects} if _is_silent(stored, name)}
+    silent = {name for name in {each["spec"]["nodeName"] for each in suspects} if is_silent(stored.client, name)}
     return [each for each in suspects if each["spec"]["nodeName"] in silent]
 
 
-def _is_silent(stored: Stored, node: str) -> bool:
-    try:
-        return bool(condition(finish(stored.client.get(NODES, node)), "Ready", "Unknown"))
-    except Forbidden, NotFound:
-        return False
+def abandon_or_refuse(stored: Stored, pods: Sequence[Object]) -> None:
+    """Keep a command from waiting for those of these pods that should stop, but are on silent nodes.
+
+    Raises Refusal if such a pod cannot be given up. Also raises ApiError.
+    """
+    cut_off = cut_off_pods(stored, list(filter(is_terminating, pods)))
+    given_up = give_up(stored, cut_off)
+    for pod in (each for each in cut_off if each not in given_up):
+        node = pod["spec"]["nodeName"]
+        hint = command("it stops when the node is back; see `knarr why node/{}`. Then run the command again", node)
+        raise Refusal(f"{service_of(pod)} cannot stop, because the node {node} does not respond", hint)
 
 
 def give_up(stored: Stored, pods: Sequence[Object]) -> list[Object]:

@@ -7,12 +7,13 @@ from collections.abc import Sequence
 from knarr.compose import checks, handover, silent_nodes
 from knarr.compose.component import Component
 from knarr.compose.differences import Differences
-from knarr.compose.progress import is_backing_off
+from knarr.compose.progress import is_backing_off, owned_by
 from knarr.compose.removal import stop_workloads
 from knarr.compose.request import Output, dependencies_of
 from knarr.compose.stored import DATA, ROUTES, WORKLOADS, Stored, service_of
 from knarr.compose.versions import unused_versions
 from knarr.compose.waiting import Follower, PartOfSwitch
+from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object, at, is_terminating
 from knarr.releasing.errors import Fault
 from knarr.releasing.problems import Clock
@@ -154,6 +155,7 @@ class Steps:
             self._output.warn(f"{component.title} is still running, and is stopped for its new version")
         self._stopping.add(component.title)
         self._stored.delete([job])
+        silent_nodes.abandon_or_refuse(self._stored, owned_by(job, self._stored.pods()))
         return not self._stored.remaining([job])
 
     def _stop_predecessors(self, component: Component, present: Object | None) -> bool:
@@ -189,7 +191,7 @@ class Steps:
         return {service_of(each) for each in pods if each not in removed}
 
     def _stop(self, workloads: Sequence[Object]) -> None:
-        stop_workloads(self._stored, workloads, self._output.show, self._switch.seconds_left)
+        stop_workloads(self._stored, workloads, self._output.show, Deadline(self._switch.seconds_left))
         self._leaving = [each for each in self._leaving if each not in workloads]
 
     def _delete_routes(self, items: Sequence[Object]) -> None:

@@ -9,12 +9,13 @@ from knarr.client import resources, wire
 from knarr.compose import progress, silent_nodes
 from knarr.compose.component import SETTLE_SECONDS, Component
 from knarr.compose.progress import Progress
-from knarr.compose.restarts import HEALTHY, STARTED
+from knarr.compose.restarts import COMPLETED, HEALTHY, STARTED
 from knarr.compose.stored import RESOURCES, WORKLOADS, Stored
 from knarr.diagnosis import Diagnosis, diagnose
 from knarr.kits.objects import Object, name_of
 from knarr.releasing.errors import Fault
 from knarr.releasing.problems import Clock
+from knarr.releasing.stalls import lasting_fault
 
 POLL_SECONDS: Final = 0.4
 #: After a service has had no running container for this long, `why()` decides whether its start failed or is only slow.
@@ -56,6 +57,7 @@ class Follower:
         self._states: dict[str, Progress] = {}
         self._active_at: dict[str, float] = {}  # when each service last had a running container, or was examined
         self._first_seen: dict[str, float] = {}  # by the id of a running container
+        self._unobstructed_at: dict[str, float] = {}  # when each service last had no obstacle to its start
         self._skipped: set[str] = set()
         self._required: set[str] = set()
         self._tolerated: set[str] = set()
@@ -65,7 +67,7 @@ class Follower:
     def skip(self, title: str) -> None:
         """Mark this service as done, so that nothing waits for it."""
         self._skipped.add(title)
-        self._states[title] = Progress("", met=frozenset([STARTED, HEALTHY]), is_done=True)
+        self._states[title] = Progress("", met=frozenset([STARTED, HEALTHY, COMPLETED]), is_done=True)
 
     def require_running(self, title: str) -> None:
         """Require a service to keep running.
@@ -202,6 +204,10 @@ class Follower:
             self._first_seen.setdefault(container_id, now)
         if state.has_failed or (state.has_exited and component.title in self._required):
             raise Fault(f"{component.title} {state.text}", component.workload)
+        if state.obstacle is None:
+            self._unobstructed_at[component.title] = now
+        elif now - self._unobstructed_at.setdefault(component.title, now) >= state.obstacle.seconds:
+            raise Fault(f"{component.title} {state.obstacle.text}", component.workload)
         health_seconds = component.health_seconds_max + HEALTH_SLACK_SECONDS
         if component.health_seconds_max and any(self._age(each) > health_seconds for each in state.unready):
             raise Fault(f"{component.title} is unhealthy", component.workload)
@@ -210,5 +216,5 @@ class Follower:
             self._active_at[component.title] = now
         elif now - self._active_at[component.title] >= STALL_SECONDS:
             self._active_at[component.title] = now
-            if why(self._stored, component.workload).status == "unhealthy":
-                raise Fault(f"{component.title} cannot start", component.workload)
+            if cause := lasting_fault(why(self._stored, component.workload)):
+                raise Fault(f"{component.title} cannot start: {cause}", component.workload)

@@ -38,6 +38,7 @@ _SCHEDULER_FAILURES: Final = (
     ("anti-affinity", "PodAntiAffinity", "add nodes, run fewer replicas, or make the anti-affinity a preference"),
     ("pod affinity", "PodAffinity", "start the pods that its podAffinity selects, or make it a preference"),
     ("topology spread", "TopologySpread", "add or label nodes, raise maxSkew, or use ScheduleAnyway"),
+    (r"node\.kubernetes\.io/\w+-pressure", "UntoleratedTaint", "`knarr status` says what the node is short of"),
     (
         "volume|free storage|disk|CSI driver|[Cc]laim|pvc",
         "VolumeUnavailable",

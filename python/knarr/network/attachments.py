@@ -120,17 +120,20 @@ class LocalPods:
     def __init__(self, pods: Callable[[], Iterable[LocalPod]], cni_dir: Path) -> None:
         self._pods = pods
         self._cni_dir = cni_dir
-        self._results: dict[str, CniResult | None] = {}
+        self._results: dict[str, CniResult] = {}
 
     def pods(self) -> list[LocalPod]:
         return [pod for pod in self._pods() if pod.address]
 
     def results(self) -> dict[str, CniResult]:
-        """Return the recorded results by sandbox id. They are cached, since a result never changes."""
-        known = self._results
-        sandboxes = [pod.sandbox_id for pod in self.pods()]
-        self._results = {each: known[each] if each in known else self._read_result(each) for each in sandboxes}
-        return {sandbox_id: each for sandbox_id, each in self._results.items() if each is not None}
+        """Return the recorded results by sandbox id.
+
+        They are cached, since a result never changes. A missing one is looked for again, because it may be late.
+        """
+        sandboxes = (pod.sandbox_id for pod in self.pods())
+        found = {each: self._results.get(each) or self._read_result(each) for each in sandboxes}
+        self._results = {sandbox_id: each for sandbox_id, each in found.items() if each is not None}
+        return dict(self._results)
 
     def attachments(self, bridge: str = "") -> list[Attachment]:
         """Return the attachments to this bridge, or to any."""

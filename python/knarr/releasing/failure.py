@@ -17,9 +17,9 @@ from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.diagnosis import Diagnosis, diagnose
 from knarr.diagnosis.containers import with_stored_logs
 from knarr.kits.objects import Object, at, is_ready, uid_of
-from knarr.kits.text.wording import format_names
+from knarr.kits.text.wording import command, format_names
 from knarr.planning.writes import Write
-from knarr.releasing import going_back
+from knarr.releasing import evictions, going_back
 from knarr.releasing.change import TIMEOUT_SECONDS, Change, Options
 from knarr.releasing.data_at_stake import runs_same_program, started_containers, writable_volumes
 from knarr.releasing.earlier_runs import whole_request
@@ -78,10 +78,13 @@ class Failure:
         self._writes = writes
         self._guard = guard
 
-    def handle(self, error: Exception, entry: str, seen: Collection[ObjectRef]) -> ReleaseFailed:
+    def handle(
+        self, error: Exception, entry: str, seen: Collection[ObjectRef], ended_pods: Collection[str]
+    ) -> ReleaseFailed:
         """Roll back if that is wanted and safe. Returns the report.
 
         seen: the workloads that were seen during the release, even if they are gone by now.
+        ended_pods: the uids of the pods that had ended before this run.
         """
         ref = ref_of(error.item) if isinstance(error, Fault) and error.item else None
         ref = next((each for each in map(ref_of_write, self._writes) if ref and _is_same(each, ref)), ref)
@@ -92,6 +95,10 @@ class Failure:
         if probe := next((each for each in (found.findings if found else ()) if each.reason == "ProbeFailed"), None):
             message += f"\n  {probe.message}"
         try:
+            if ref and (evicted := self._evicted_pod(ref, ended_pods)):
+                message = f"{self._change.title(ref)} {evictions.describe(evicted)}"
+                if self._options.rollback != "always" and not evictions.has_usable_node(self._http):
+                    return self._leave_for_node(message, evicted["spec"]["nodeName"], entry)
             state, sequel, hint = self._decide(message, ref, entry, seen)
         except ApiError as second:
             state, sequel = "left", f"It could not be taken back: {second.message}"
@@ -101,6 +108,20 @@ class Failure:
             findings = (replace(each, hint=with_stored_logs(each.hint)) for each in found.findings)
             found = replace(found, findings=tuple(findings))
         return ReleaseFailed(f"{message}\n{sequel}", "; ".join(hints), state, entry, [str(found)] if found else [])
+
+    def _evicted_pod(self, ref: ObjectRef, ended_pods: Collection[str]) -> Object | None:
+        is_workload = any(ref_of_write(each) == ref and each.after and runs_now(each.after) for each in self._writes)
+        return evictions.evicted_pod(read_rollout(self._http, ref), ended_pods) if is_workload else None
+
+    def _leave_for_node(self, message: str, node: str, entry: str) -> ReleaseFailed:
+        """Leave the release in place, because a rollback would need new pods too."""
+        if self._turn.record.stage != "preparing":
+            self._turn.record.stage = "failed"
+        sequel = "The release stays as it is, because the earlier version would find no node either."
+        hint = command(
+            "`knarr why node/{}` says what the node lacks. When it has recovered, run the command again", node
+        )
+        return ReleaseFailed(f"{message}\n{sequel}", hint, "left", entry)
 
     def finish_earlier_rollback(self, entry: str, missing: Sequence[str]) -> None:
         """Finish the rollback of an interrupted command, after its entry has been undone.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -17,11 +18,23 @@ from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.conventions.release_gate import Check, HoldReason, gate_annotation, has_answered, hold_of
 from knarr.diagnosis import diagnose
 from knarr.diagnosis.pod_facts import fetch_facts
-from knarr.kits.objects import Object, annotations_of, at, condition, is_active, is_ready, name_of, namespace_of, uid_of
+from knarr.kits.objects import (
+    Object,
+    annotations_of,
+    at,
+    condition,
+    is_active,
+    is_outdated,
+    is_ready,
+    name_of,
+    namespace_of,
+    uid_of,
+)
 from knarr.releasing.change import Options
 from knarr.releasing.errors import Fault
 from knarr.releasing.rollouts import Rollout, container_statuses, read_deleted_job, read_rollout
-from knarr.releasing.symptoms import RESTARTS_MAX, symptoms
+from knarr.releasing.stalls import creation_failure, is_silent, lasting_fault
+from knarr.releasing.symptoms import RESTARTS_MAX, symptoms, waits_for_volume
 from knarr.releasing.writes import deletes_itself, runs_now, template_digest
 from knarr.undo.stuck_pods import delete_stuck_pods
 
@@ -46,6 +59,7 @@ class Switching:
         # For each workload: its template as the server stores it, and the checks of its gate.
         self.gates: dict[ObjectRef, tuple[Object, list[Check]]] = {}
         self.earlier_pods: set[str] = set()  # the uids of the pods that stay when a workload is only scaled
+        self.ignored_pods: set[str] = set()  # the uids of the pods that had ended before the command
         self.rollouts: dict[ObjectRef, Rollout] = {}  # as last seen
         self.is_patient = True  # Whether a new pod may exit a few times while it waits for another workload.
         self.on_namespace: Callable[[], object] = lambda: None  # called after the write of a namespace
@@ -56,7 +70,7 @@ class Switching:
         self.deadline = time.monotonic() + options.timeout_seconds
         self._done: set[ObjectRef] = set()
         self._since: dict[tuple[ObjectRef, str], float] = {}  # when each present symptom was first seen
-        # For each pod that has not started, by uid: when it was first seen or last diagnosed.
+        # For each stalled pod or workload, by uid: when it was first seen or last diagnosed.
         self._asked_at: dict[str, float] = {}
         self._old_ports: dict[ObjectRef, set[int]] = {}
         self._outage_since: float | None = None
@@ -185,6 +199,7 @@ class Switching:
         rollout = read_rollout(self._http, ref) or self._ended_job(ref)
         if rollout is None:
             raise Fault(f"{self._title(ref)} was deleted meanwhile")
+        rollout = replace(rollout, new_pods=[x for x in rollout.new_pods if uid_of(x) not in self.ignored_pods])
         self.rollouts[ref] = rollout
         if rollout.waits_for_user:
             return
@@ -202,7 +217,7 @@ class Switching:
         for each in found:
             if now - self._since.setdefault((ref, each.key), now) >= each.seconds:
                 raise Fault(f"{self._title(ref)} {each.text}", rollout.workload, OTHER_ANSWER if each.is_answer else "")
-        self._ask_about_stalled_pod(ref, rollout)
+        self._ask_about_stall(ref, rollout)
         # Delete stuck old pods only while all new pods are ready. Otherwise the new template may be broken, and each
         # replacement pod would expose more data to it.
         is_stuck = all(map(is_ready, rollout.new_pods)) and not all(map(is_ready, rollout.old_pods))
@@ -217,21 +232,29 @@ class Switching:
             last = read_deleted_job(self._http, last.workload)
         return last if last and (last.is_done or condition(last.workload, "Failed", "True")) else None
 
-    def _ask_about_stalled_pod(self, ref: ObjectRef, rollout: Rollout) -> None:
-        """Diagnose a pod that does not start, as `knarr why` does.
+    def _ask_about_stall(self, ref: ObjectRef, rollout: Rollout) -> None:
+        """Find out from time to time whether a rollout that stands still can ever go on.
 
-        The pod's status is not enough, because a volume that cannot be mounted shows only in Events.
+        The pods' statuses are not enough. A volume that cannot be mounted, or a rejected pod, shows only in Events.
         """
-        pod = next((each for each in rollout.new_pods if _is_being_created(each)), None)
-        if pod is None or rollout.stopping_pods:
+        if (stalled := _stalled_object(rollout)) is None:
             return
         now = time.monotonic()
-        if now - self._asked_at.setdefault(uid_of(pod), now) >= _STALL_SECONDS:
-            self._asked_at[uid_of(pod)] = now
-            with suppress(ApiError):  # The pod may be gone by now.
-                diagnosis = finish(diagnose(self._http, PODS, name_of(pod), ref.namespace))
-                if diagnosis.status == "unhealthy" and diagnosis.findings:
-                    raise Fault(f"{self._title(ref)} cannot start: {diagnosis.findings[0].message}", rollout.workload)
+        if now - self._asked_at.setdefault(uid_of(stalled), now) < _STALL_SECONDS:
+            return
+        self._asked_at[uid_of(stalled)] = now
+        with suppress(ApiError):  # The pod may be gone by now, and the user may not be allowed to read Events.
+            if cause := self._cause_of_stall(rollout, stalled):
+                raise Fault(f"{self._title(ref)} cannot start: {cause}", rollout.workload)
+
+    def _cause_of_stall(self, rollout: Rollout, stalled: Object) -> str:
+        if stalled is rollout.workload and stalled["kind"] != "Pod":
+            return creation_failure(self._http, stalled)
+        if stalled not in rollout.stopping_pods:
+            return lasting_fault(finish(diagnose(self._http, PODS, name_of(stalled), namespace_of(stalled))))
+        node = stalled["spec"].get("nodeName")
+        is_cut_off = node and is_silent(self._http, node)
+        return f"its earlier pod cannot stop, because the node {node} does not respond" if is_cut_off else ""
 
     def _timeout(self, ref: ObjectRef) -> Fault:
         rollout = self.rollouts[ref]
@@ -241,6 +264,18 @@ class Switching:
         if hold := next(holds, None):
             message += f": {hold}"
         return Fault(message, rollout.workload, "if it is only slow, give it a longer timeout")
+
+
+def _stalled_object(rollout: Rollout) -> Object | None:
+    """What a rollout waits for: a pod that must stop first, a pod that has not started, or the creation of a pod."""
+    if rollout.stopping_pods:
+        return None if rollout.is_done or any(map(is_active, rollout.new_pods)) else rollout.stopping_pods[0]
+    workload = rollout.workload
+    active = list(filter(is_active, rollout.new_pods))
+    if pod := next((each for each in active if _is_being_created(each) or waits_for_volume(each)), None):
+        return pod
+    lacks_pods = not active if workload["kind"] == "Job" else all(map(is_ready, active)) and not is_outdated(workload)
+    return workload if lacks_pods and not rollout.is_done else None
 
 
 def _is_being_created(pod: Object) -> bool:

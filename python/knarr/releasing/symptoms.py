@@ -8,17 +8,29 @@ from typing import Final, NamedTuple
 from knarr.client.rollouts import RolloutFailed, rollout_status
 from knarr.client.workloads import container_named
 from knarr.conventions.release_gate import Hold, HoldReason, hold_of
-from knarr.kits.objects import Object, at, condition, is_outdated, is_terminating, reason_and_message, uid_of
+from knarr.conventions.rollouts import ROLLBACK_ON_FAILURE, is_on
+from knarr.kits.objects import (
+    Object,
+    annotations_of,
+    at,
+    condition,
+    is_outdated,
+    is_terminating,
+    reason_and_message,
+    uid_of,
+)
 from knarr.releasing.rollouts import Rollout, container_statuses
+from knarr.releasing.stalls import is_sign_of_busy_node
 
 #: An application may exit a few times while its database starts. With the back-off, this limit allows about 30 seconds.
 RESTARTS_MAX: Final = 3
-_NO_IMAGE: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
+NO_IMAGE: Final = ("ImagePullBackOff", "ErrImageNeverPull", "ErrImageCopy", "InvalidImageName")
 _NO_START: Final = ("CreateContainerConfigError", "CreateContainerError", "RunContainerError")
 _BRIEF_SECONDS: Final = 5.0
 #: How long a pod may give a wrong answer. The limit is longer while old pods serve, because waiting then costs nothing.
 _PATIENCE_SECONDS: Final = 20.0
 _WARMING_UP: Final = (502, 503, 504)
+_DEFAULT_PROGRESS_SECONDS: Final = 600
 
 
 class Symptom(NamedTuple):
@@ -49,7 +61,7 @@ def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) ->
             yield from _container_symptoms(pod, status, RESTARTS_MAX if workload["kind"] == "Job" else restarts_max)
         scheduled = condition(pod, "PodScheduled", "False")
         may_get_room = rollout.stopping_pods or at(pod, "status", "nominatedNodeName")
-        if scheduled.get("reason") == "Unschedulable" and not may_get_room:
+        if scheduled.get("reason") == "Unschedulable" and not may_get_room and not waits_for_volume(pod):
             yield Symptom(f"{uid_of(pod)} node", f"fits on no node: {scheduled.get('message')}", _PATIENCE_SECONDS)
         if (hold := hold_of(pod)) and _is_wrong_answer(hold, old_ports):
             seconds = _PATIENCE_SECONDS if rollout.is_served_by_old_pods else _BRIEF_SECONDS
@@ -61,13 +73,34 @@ def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) ->
             )
 
 
+def waits_for_volume(pod: Object) -> bool:
+    """Whether a pod has no node because a claim has no volume yet. A provisioner may take long to make one."""
+    return "unbound immediate PersistentVolumeClaims" in condition(pod, "PodScheduled", "False").get("message", "")
+
+
+def start_symptom(status: Object, key: str) -> Symptom | None:
+    """The symptom of a container that waits for something that will not come."""
+    waiting = at(status, "state", "waiting") or {}
+    if waiting.get("reason") in NO_IMAGE:
+        return Symptom(key, f"cannot get its image: {reason_and_message(waiting)}")
+    if waiting.get("reason") in _NO_START and not is_sign_of_busy_node(waiting.get("message", "")):
+        return Symptom(key, f"cannot start: {reason_and_message(waiting)}", _BRIEF_SECONDS)
+    return None
+
+
+def _has_own_deadline(deployment: Object) -> bool:
+    """Whether a Deployment's progress deadline counts. The default one must not cut a longer timeout short."""
+    seconds = deployment["spec"].get("progressDeadlineSeconds", _DEFAULT_PROGRESS_SECONDS)
+    return seconds < _DEFAULT_PROGRESS_SECONDS or is_on(annotations_of(deployment), ROLLBACK_ON_FAILURE)
+
+
 def _workload_symptoms(workload: Object) -> Iterator[Symptom]:
     status = workload.get("status") or {}
     if workload["kind"] == "Job":
         has_ended = condition(workload, "Failed", "True") or condition(workload, "FailureTarget", "True")
         if has_ended or (status.get("failed", 0) > RESTARTS_MAX and not status.get("succeeded")):
             yield Symptom("failed", "has failed")
-    elif workload["kind"] == "Deployment":
+    elif workload["kind"] == "Deployment" and _has_own_deadline(workload):
         try:
             rollout_status(workload)
         except RolloutFailed:
@@ -80,18 +113,16 @@ def _container_symptoms(pod: Object, status: Object, restarts_max: int) -> Itera
     key = f"{uid_of(pod)} {status['name']}"
     state = status.get("state") or {}
     restarts = status.get("restartCount", 0)
-    waiting = state.get("waiting") or {}
-    if waiting.get("reason") in _NO_IMAGE:
-        yield Symptom(key, f"cannot get its image: {reason_and_message(waiting)}")
-    elif waiting.get("reason") in _NO_START:
-        yield Symptom(key, f"cannot start: {reason_and_message(waiting)}", _BRIEF_SECONDS)
+    if symptom := start_symptom(status, key):
+        yield symptom
     ended = None if "running" in state else state.get("terminated") or at(status, "lastState", "terminated")
     if ended is None or at(pod, "status", "phase") in ("Succeeded", "Failed"):
         return
     if ended.get("reason") == "OOMKilled":
         yield Symptom(key, "runs out of memory")
     elif ended.get("reason") == "StartError":
-        yield Symptom(key, f"cannot start: {ended.get('message')}")
+        if not is_sign_of_busy_node(ended.get("message", "")):
+            yield Symptom(key, f"cannot start: {ended.get('message')}")
     elif (ended["exitCode"] or must_not_exit(pod, status["name"])) and restarts >= restarts_max:
         yield Symptom(
             key, f"{'keeps exiting' if restarts else 'exited after its start'}, with code {ended['exitCode']}"

@@ -17,7 +17,7 @@ from knarr.client.errors import Forbidden
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef
-from knarr.kits.objects import Object, namespaced_name, uid_of
+from knarr.kits.objects import Object, has_ended, namespaced_name, uid_of
 from knarr.kits.text.wording import format_names
 from knarr.planning.report import Unknown
 from knarr.planning.writes import Write
@@ -157,6 +157,7 @@ class _Transaction:
         failure = self._failure()
         verifier = Verifier(self._http, self._change, self._options, switching, probes)
         starting = self._starting_workloads(present)
+        ended = {uid_of(pod) for each in present.values() for pod in each.new_pods if has_ended(pod)}
         data_unknowns = unknowns_of_data(self._http, self._remaining_writes, self._change.title)
         is_needed = record.stage != "preparing" or bool(starting) or any(map(is_changed, self._writes))
         if is_needed:
@@ -180,7 +181,7 @@ class _Transaction:
         except Superseded:
             raise
         except Exception as error:
-            raise failure.handle(error, self._entry, switching.rollouts) from error
+            raise failure.handle(error, self._entry, switching.rollouts, ended) from error
         record.stage = "preparing"
         untried = map(not_read, verifier.conclude())
         unknowns = [*untried, *verifier.unknowns(), *self._unknowns(), *data_unknowns]

@@ -15,6 +15,19 @@ UNREADY = RUNNING | {"ready": False}
 CHECKED = {"healthcheck": {"test": ["CMD", "true"], "interval": "10s", "timeout": "5s", "retries": 2}}
 
 
+NO_ROOM = SimpleNamespace(severity="error", message="no node fits the pod", evidence=())
+PULLING = SimpleNamespace(severity="progressing", message="it pulls its image", evidence=())
+NO_CNI_RESULT = SimpleNamespace(
+    severity="error",
+    message="the node's network is not ready",
+    evidence=("network policies cannot be enforced: the runtime has no CNI result for the sandbox",),
+)
+
+
+def waits(reason, message):
+    return {"state": {"waiting": {"reason": reason, "message": message}}}
+
+
 def child(owner, uid, **rest):
     metadata = {"uid": uid, "name": "web", "ownerReferences": [{"uid": owner, "controller": True}], "generation": 1}
     return {"metadata": metadata | {"annotations": {"deployment.kubernetes.io/revision": uid[-1]}}, **rest}
@@ -25,8 +38,8 @@ def pod(owner, container, phase="Running"):
 
 
 def exited(code, restarts):
-    waits = {"waiting": {"reason": "CrashLoopBackOff"}}
-    return {"restartCount": restarts, "state": waits, "lastState": {"terminated": {"exitCode": code}}}
+    state = {"waiting": {"reason": "CrashLoopBackOff"}}
+    return {"restartCount": restarts, "state": state, "lastState": {"terminated": {"exitCode": code}}}
 
 
 def deployment(observed=1):
@@ -98,7 +111,7 @@ def follow(monkeypatch, keys, pods, verdict, workload=None, has_run=False):
         pods=lambda: pods,
         patch=lambda _, patch: record.patches.append(patch),
     )
-    monkeypatch.setattr(waiting, "why", lambda *_: SimpleNamespace(status=verdict))
+    monkeypatch.setattr(waiting, "why", lambda *_: SimpleNamespace(findings=[verdict]))
     switch = SimpleNamespace(seconds_left=500, check=lambda _: None)
 
     def sleep(_):
@@ -120,9 +133,24 @@ def follow(monkeypatch, keys, pods, verdict, workload=None, has_run=False):
 @pytest.mark.parametrize(
     ("keys", "pods", "verdict", "failure", "seconds"),
     [
-        (CHECKED, [pod("set-2", UNREADY)], "unhealthy", "web is unhealthy", 51),
-        ({}, [pod("set-2", {}, "Pending")], "unhealthy", "web cannot start", 30),
-        ({}, [pod("set-2", {}, "Pending")], "progressing", "web is not ready in time (starting)", 500),
+        (CHECKED, [pod("set-2", UNREADY)], NO_ROOM, "web is unhealthy", 51),
+        ({}, [pod("set-2", {}, "Pending")], NO_ROOM, "web cannot start: no node fits the pod", 30),
+        ({}, [pod("set-2", {}, "Pending")], PULLING, "web is not ready in time (starting)", 500),
+        ({}, [pod("set-2", {}, "Pending")], NO_CNI_RESULT, "web is not ready in time (starting)", 500),
+        (
+            {},
+            [pod("set-2", waits("CreateContainerConfigError", "no key"), "Pending")],
+            PULLING,
+            "web cannot start: CreateContainerConfigError: no key",
+            5,
+        ),
+        (
+            {},
+            [pod("set-2", waits("CreateContainerError", "context deadline exceeded"), "Pending")],
+            PULLING,
+            "web is not ready in time (starting)",
+            500,
+        ),
     ],
 )
 def test_a_slow_service_gets_its_time_and_a_broken_one_does_not(monkeypatch, keys, pods, verdict, failure, seconds):
@@ -130,18 +158,25 @@ def test_a_slow_service_gets_its_time_and_a_broken_one_does_not(monkeypatch, key
     assert (record.failure, record.now) == (failure, seconds)
 
 
+def test_a_service_that_is_stopped_meanwhile_ends_the_wait(monkeypatch):
+    record = follow(monkeypatch, {}, [], PULLING, workload=deployment() | {"spec": {"replicas": 0}})
+    assert (record.failure, record.now) == ("web was stopped meanwhile", 0)
+    suspended = child("", "job", spec={"suspend": True})
+    assert progress.of_job(component({"restart": "no"}), suspended, [], frozenset()).has_failed
+
+
 def test_a_service_without_a_restart_policy_is_stopped_when_it_succeeds(monkeypatch):
-    record = follow(monkeypatch, {"restart": None}, [pod("set-2", exited(0, 1))], "unhealthy")
+    record = follow(monkeypatch, {"restart": None}, [pod("set-2", exited(0, 1))], NO_ROOM)
     assert record.failure is None and record.patches == [{"spec": {"replicas": 0}}]
     assert 'Add `restart: "no"`' in record.warnings[0]
 
 
 def test_a_service_that_has_run_until_now_fails_if_it_exits_with_0(monkeypatch):
-    record = follow(monkeypatch, {"restart": None}, [pod("set-2", exited(0, 1))], "unhealthy", has_run=True)
+    record = follow(monkeypatch, {"restart": None}, [pod("set-2", exited(0, 1))], NO_ROOM, has_run=True)
     assert (record.failure, record.patches) == ("web exited with code 0", [])
 
 
 def test_a_task_that_nothing_waits_for_is_watched_for_a_while_and_then_named(monkeypatch):
     job = child("", "job", kind="Job")
-    record = follow(monkeypatch, {"restart": "no"}, [pod("job", RUNNING)], "healthy", job)
+    record = follow(monkeypatch, {"restart": "no"}, [pod("job", RUNNING)], PULLING, job)
     assert (record.failure, record.now) == (None, 30) and "is still running" in record.warnings[0]

@@ -4,17 +4,29 @@ Method: seeded projects on hollow nodes. Each cut gets a namespace of its own.""
 import random
 
 import pytest
-from knarr.client.wire import Blocking
+from knarr import Cluster
+from knarr.client.history import read_changes
+from knarr.client.wire import Blocking, finish
+from knarr.compose.preparation import Prepared
+from knarr.compose.request import Output, Request
+from knarr.compose.up import release_project
+from knarr.releasing.change import Options
 from knarr.releasing.errors import ReleaseFailed
 
 from tests.support import interruptions
 from tests.support.plans import skip_plans
-from tests.unit.compose.projects import after
+from tests.unit.compose.projects import after, application, project
 from tests.unit.compose.sessions import Session
-from tests.unit.compose.sessions import cluster as cluster
 
 COMPLETED = "service_completed_successfully"
 SERVER = {"healthcheck": {"test": ["CMD", "true"]}}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster() as made:
+        made.add_nodes(1, pods=1000)
+        yield made
 
 
 @pytest.fixture(autouse=True)
@@ -62,10 +74,43 @@ def check(cluster, seed, first, second, **flags):
     return interruptions.check_every_cut(new_trial, seed)
 
 
-@pytest.mark.parametrize(("seed", "changed"), [(4, ["db"]), (1, ["db", "web"])])
+@pytest.mark.parametrize(("seed", "changed"), [(2, ["db"]), (0, ["db", "web"])])
 def test_a_change_gets_its_migration_and_its_restarts_once(cluster, seed, changed):
     end = check(cluster, seed, shop(seed), shop(seed, changed))
     assert (end["code"], end["starts"]["job.batch/migrate"], end["starts"]["deployment.apps/web"]) == ("works", 2, 2)
+
+
+@pytest.mark.parametrize(("image", "runs"), [("web:2", 2), ("web:3", 3)])
+def test_a_migration_runs_again_only_if_the_file_has_changed_since_the_cut(cluster, image, runs):
+    def cut_before_web(title, state):
+        if (title, state) == ("migrate", "completed"):
+            raise KeyboardInterrupt
+
+    session = Session(cluster)
+    services = shop(0)
+    session.up(services)
+    services["web"]["image"] = "web:2"
+    session.show = cut_before_web
+    with pytest.raises(KeyboardInterrupt):
+        session.up(services)
+    del session.show
+    services["web"]["image"] = image
+    session.up(services)
+    end = interruptions.end_state(session.stored.client, session.stored.namespace)
+    assert (end["starts"]["job.batch/migrate"], end["images"]["web"]) == (runs, (image, 1))
+
+
+def test_the_id_is_printed_before_anything_is_built_or_pulled(cluster):
+    def prepare():
+        said.append("building")
+        return Prepared(application({"web": SERVER}))
+
+    said = []
+    stored = Session(cluster).stored
+    options = Options(watch_seconds=0, say=said.append)
+    release_project(stored, prepare, Request(project=project({"web": SERVER})), Output(), options)
+    (change,) = finish(read_changes(stored.client, namespace=stored.namespace, group="apps", resource="deployments"))
+    assert said[:2] == [f"starting the release {change.entry}", "building"]
 
 
 def test_a_first_release_runs_a_named_task_once(cluster):
@@ -75,7 +120,10 @@ def test_a_first_release_runs_a_named_task_once(cluster):
 
 
 def proxied(image):
-    return {"web": SERVER | {"image": image}, "proxy": SERVER | after("service_started", "web") | {"command": ["nginx"]}}
+    return {
+        "web": SERVER | {"image": image},
+        "proxy": SERVER | after("service_started", "web") | {"command": ["nginx"]},
+    }
 
 
 def test_a_proxy_that_is_not_named_restarts_once(cluster):

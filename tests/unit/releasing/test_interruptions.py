@@ -4,46 +4,29 @@ before the first run. Method: a wire that dies at its nth write, for each n."""
 from __future__ import annotations
 
 import itertools
+import os
+import subprocess
 import threading
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
-from knarr.client.errors import ConnectionFailed
 from knarr.client.wire import Blocking
 from knarr.releasing import ReleaseFailed, records
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
 
-from tests.support.plans import Object, service
+from tests.support.interruptions import CuttingWire, hurry, lost_connection
+from tests.support.plans import Object, service, skip_plans
 from tests.support.polling import eventually
 from tests.unit.releasing import atomic
 from tests.unit.releasing.atomic import exiting, image_of, settings, web
 
 cluster = atomic.cluster
 client = atomic.client
-
-
-class DyingWire(Blocking):
-    """Its last write reaches the server. After that no request does, as after a kill."""
-
-    def __init__(self, writes: int, error: Callable[[], BaseException]) -> None:
-        self.left = writes
-        self._error = error
-
-    async def do(self, method: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-        if not self.left:
-            raise self._error()
-        result = await super().do(method, *arguments, **options)
-        if arguments[0] != "GET" and not any(
-            each in arguments[1] for each in ("dryRun", "reviews", "/knarr/", "leases")
-        ):
-            self.left -= 1
-            if not self.left:
-                raise self._error()
-        return result
 
 
 class FlakyWire(Blocking):
@@ -60,15 +43,11 @@ class FlakyWire(Blocking):
         return await super().do(method, *arguments, **options)
 
 
-def lost_connection() -> BaseException:
-    return ConnectionFailed("connection reset")
-
-
 @pytest.fixture(autouse=True)
-def short_leases(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+def quick(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+    skip_plans(monkeypatch)
     if "cut" in request.node.name:
-        monkeypatch.setattr(records, "LEASE_SECONDS", 1)
-        monkeypatch.setattr("knarr.releasing.switching.OUTAGE_SECONDS_MAX", 0)
+        hurry(monkeypatch)
 
 
 def version(number: int) -> list[Object]:
@@ -90,13 +69,13 @@ def state(client: SyncClient) -> tuple[str, str, str]:
 
 def cut(cluster: Cluster, client: SyncClient, objects: list[Object], writes: int, watch: int = 0) -> bool:
     """Whether the release was cut off."""
-    wire = DyingWire(writes, lost_connection)
+    wire = CuttingWire(writes, counts_leases=False)
     with SyncClient(cluster.kubeconfig, namespace=client.namespace) as victim:
         victim._client._http.wire = wire
         with pytest.raises(ReleaseFailed) as caught:
             victim.apply(objects, atomic=True, watch=watch)
-    assert wire.left or f"`knarr undo {caught.value.entry}`" in caught.value.hint
-    return not wire.left
+    assert not wire.has_cut or f"`knarr undo {caught.value.entry}`" in caught.value.hint
+    return wire.has_cut
 
 
 @pytest.mark.parametrize("writes", [1, 2, 3])
@@ -137,6 +116,19 @@ def test_after_a_cut_a_later_edit_is_not_taken_back(cluster: Cluster, client: Sy
     with pytest.raises(ReleaseFailed):
         client.apply(broken(4), atomic=True, watch=100)
     assert state(client) == ("3", "app:3", "ClientIP")
+
+
+def test_a_release_does_not_wait_for_a_dead_process_of_this_host(
+    cluster: Cluster, client: SyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as holder:
+        with monkeypatch.context() as patched:
+            patched.setattr(records, "os", Mock(wraps=os, getpid=lambda: holder.pid))
+            assert cut(cluster, client, [settings(1)], 1)
+        monkeypatch.setattr(records, "LEASE_SECONDS", 3600)
+        with pytest.raises(ReleaseFailed, match="is still running"):
+            client.apply(settings(1), atomic=True, timeout=0.5)
+    client.apply(settings(1), atomic=True, watch=0)
 
 
 def test_every_wait_outlasts_an_outage(cluster: Cluster, client: SyncClient) -> None:

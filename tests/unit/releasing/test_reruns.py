@@ -94,6 +94,14 @@ def test_what_cannot_be_told_stays_unknown(cluster):
     assert check(cluster, 0, version(1), version(2))["code"] == ["not-judged", "operator", "ungated"]
 
 
+def test_a_reader_that_a_controller_restarts_is_waited_for(cluster):
+    def version(number):
+        return lambda _: [settings(number), reader(**{"knarr.dev/restart-on-change": "true"})]
+
+    end = check(cluster, 0, version(1), version(2))
+    assert (end["code"], end["starts"]) == ("works", {"deployment.apps/reader": 2})
+
+
 def test_a_job_that_deletes_itself_runs_once(cluster):
     def wait_until_gone(client):
         eventually(lambda: not client.list("jobs"))

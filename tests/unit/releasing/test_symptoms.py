@@ -28,6 +28,10 @@ def held(reason: HoldReason, **fields: Any) -> Object:
     return pod({"type": ANSWERING, "status": "False", "reason": reason, "message": message}, state={"running": {}})
 
 
+def unschedulable(message: str) -> Object:
+    return pod({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message})
+
+
 def ended(restarts: int, code: int = 1, reason: str = "Error") -> Object:
     return pod(restartCount=restarts, state={"terminated": {"exitCode": code, "reason": reason}})
 
@@ -41,6 +45,11 @@ def ended(restarts: int, code: int = 1, reason: str = "Error") -> Object:
         (ended(0, 137, "OOMKilled"), "runs out of memory"),
         (pod(state={"waiting": {"reason": "ContainerCreating"}}), ""),
         (pod(state={"waiting": {"reason": "ErrImageNeverPull"}}), "cannot get its image"),
+        (pod(state={"waiting": {"reason": "ErrImageCopy"}}), "cannot get its image"),
+        (pod(state={"waiting": {"reason": "CreateContainerError", "message": "no such user"}}), "cannot start"),
+        (pod(state={"waiting": {"reason": "CreateContainerError", "message": "context deadline exceeded"}}), ""),
+        (unschedulable("1 Insufficient cpu"), "fits on no node"),
+        (unschedulable("pod has unbound immediate PersistentVolumeClaims"), ""),
         (held(HoldReason.NOT_LISTENING), ""),
         (held(HoldReason.NOT_LISTENING, detail="*:9090"), ""),  # Its predecessor had this port too.
         (held(HoldReason.NOT_LISTENING, detail="*:9090, *:8001"), "does not answer"),
@@ -52,6 +61,13 @@ def ended(restarts: int, code: int = 1, reason: str = "Error") -> Object:
 def test_only_a_hopeless_pod_has_a_symptom(new_pod: Object, text: str) -> None:
     found = symptoms(Rollout(deployment("web"), [new_pod], []), 3, old_ports={8000, 9090})
     assert "".join(each.text.partition(":")[0] for each in found) == text
+
+
+@pytest.mark.parametrize(("seconds", "count"), [(600, 0), (60, 1)])
+def test_the_default_progress_deadline_does_not_cut_a_timeout_short(seconds: int, count: int) -> None:
+    exceeded = {"type": "Progressing", "status": "False", "reason": "ProgressDeadlineExceeded"}
+    workload = deployment("web", spec={"progressDeadlineSeconds": seconds}) | {"status": {"conditions": [exceeded]}}
+    assert len(list(symptoms(Rollout(workload, [], []), 3, old_ports=()))) == count
 
 
 def test_a_container_that_could_not_start_has_not_touched_data() -> None:
