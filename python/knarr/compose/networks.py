@@ -29,9 +29,11 @@ def networks_of(service: Service) -> list[str]:
 
 def _needs_isolation(context: Context) -> bool:
     """Whether some services must not reach each other, or the outside."""
-    services = [Service(context, title) for title in context.top.section("services")]
-    memberships = {frozenset(networks_of(each)) for each in services if network_mode(each) != "host"}
-    return len(memberships) > 1 or any(map(_is_internal, services))
+    if context.needs_isolation is None:
+        services = [Service(context, title) for title in context.top.section("services")]
+        memberships = {frozenset(networks_of(each)) for each in services if network_mode(each) != "host"}
+        context.needs_isolation = len(memberships) > 1 or any(map(_is_internal, services))
+    return context.needs_isolation
 
 
 def _is_internal(service: Service) -> bool:
