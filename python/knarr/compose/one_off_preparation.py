@@ -114,9 +114,9 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
     used = {name for each in (*application.components, *application.inactive) for name in each.claims}
     if not checks.has_namespace(stored):
         claims = list(map(name_of, application.claims))
-        # Do not warn about unreadable bins here. The second `find` below warns, but only for the claims to be created.
-        binned = deleted_volumes.find(stored.client, stored.namespace, claims, warn=lambda _: None)
-        _refuse_empty_volumes(deleted_volumes.objections(binned, stored.namespace, claims, used, has_namespace=False))
+        deleted = deleted_volumes.find(stored.client, stored.namespace, claims)
+        objections = deleted_volumes.objections(deleted, stored.namespace, claims, used, has_namespace=False)
+        _refuse_empty_volumes(objections, deleted.unread if component.claims else ())
         checks.create_namespace(stored)
     placements = place(stored, application)
     if obstacle := placements.of[title].obstacle:
@@ -131,21 +131,26 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
     )
     new_claims = checks.missing_claims(stored, own)
     names = list(map(name_of, new_claims))
-    binned = deleted_volumes.find(stored.client, stored.namespace, names, request.warn)
-    _refuse_empty_volumes(deleted_volumes.objections(binned, stored.namespace, names, used, has_namespace=True))
-    _refuse_empty_volumes(docker_volumes.find(project, set(names) - binned.names, request.warn))
-    for name in sorted(binned.names.intersection(names)):
-        request.warn(deleted_volumes.warning_for(stored.namespace, name))
+    deleted = deleted_volumes.find(stored.client, stored.namespace, names)
+    in_docker = docker_volumes.find(project, set(names) - deleted.in_bin)
+    objections = deleted_volumes.objections(deleted, stored.namespace, names, used, has_namespace=True)
+    _refuse_empty_volumes(objections | in_docker.filled, [*deleted.unread, *in_docker.unread])
+    for text in deleted_volumes.warnings(deleted, stored.namespace, names):
+        request.warn(text)
     placements.record(stored)
     for claim in new_claims:
         stored.create(claim)
     return component, known.config
 
 
-def _refuse_empty_volumes(objections: dict[str, str]) -> None:
+def _refuse_empty_volumes(objections: dict[str, str], unread: Sequence[str]) -> None:
+    """unread: a clause about each check that could not be made."""
     if objections:
         name = min(objections)
         raise Refusal(f"the volume {name}: {objections[name]}", _START_EMPTY)
+    if unread:
+        hint = "remove the cause, or take the risk by running `knarr compose up --accept not-read` first"
+        raise Refusal(f"cannot check {unread[0]}", hint)
 
 
 def _set_built_image(stored: Stored, components: list[Component], wanted: Component, request: Request) -> None:

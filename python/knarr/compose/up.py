@@ -151,7 +151,8 @@ class Up(Change):
         in_docker = docker_volumes.find(self._request.project, set(new) - deleted.in_bin)
         texts |= in_docker.filled
         hosts = checks.check_host_names(Stored(real, self.namespace, application.labels), application.objects())
-        self._project.unread = [*deleted.unread, *in_docker.unread, *hosts]
+        images = self._prepared.images.unread if self._prepared.images else []
+        self._project.unread = [*deleted.unread, *in_docker.unread, *hosts, *images]
         emptied = [(each, texts[name_of(each)]) for each in application.claims if name_of(each) in texts]
         self._project.hidden_data = [*differences.hidden_data, *emptied]
 

@@ -35,7 +35,9 @@ def creation_failure(http: HttpClient, workload: Object) -> str:
     selector = f"involvedObject.uid={uid_of(workload)}"
     events = finish(http.list(EVENTS, namespace_of(workload), field_selector=selector))["items"]
     attempts = [each for each in events if each.get("reason") in ("FailedCreate", "SuccessfulCreate")]
-    last: Object = max(attempts, key=lambda each: (seconds_or_zero(each.get("lastTimestamp")), each["reason"]), default={})
+    last: Object = max(
+        attempts, key=lambda each: (seconds_or_zero(each.get("lastTimestamp")), each["reason"]), default={}
+    )
     return str(last.get("message", "")) if last.get("reason") == "FailedCreate" else ""
 
 

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from knarr.client.rollouts import RolloutFailed, rollout_status
 from knarr.client.workloads import container_named
+from knarr.conventions.loaded_images import COPY_FAILED
 from knarr.conventions.release_gate import Hold, HoldReason, hold_of
 from knarr.conventions.rollouts import ROLLBACK_ON_FAILURE, is_on
 from knarr.kits.objects import (
@@ -24,7 +25,7 @@ from knarr.releasing.stalls import is_sign_of_busy_node
 
 #: An application may exit a few times while its database starts. With the back-off, this limit allows about 30 seconds.
 RESTARTS_MAX: Final = 3
-NO_IMAGE: Final = ("ImagePullBackOff", "ErrImageNeverPull", "ErrImageCopy", "InvalidImageName")
+NO_IMAGE: Final = ("ImagePullBackOff", "ErrImageNeverPull", COPY_FAILED, "InvalidImageName")
 _NO_START: Final = ("CreateContainerConfigError", "CreateContainerError", "RunContainerError")
 _BRIEF_SECONDS: Final = 5.0
 #: How long a pod may give a wrong answer. The limit is longer while old pods serve, because waiting then costs nothing.
