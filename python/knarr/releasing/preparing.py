@@ -25,6 +25,7 @@ from knarr.planning.writes import Write
 from knarr.releasing.change import Change, Options
 from knarr.releasing.errors import ReleaseFailed
 from knarr.releasing.free_ports import taken_ports
+from knarr.releasing.image_volumes import unread_image_volumes
 from knarr.releasing.images import NodeImage, Waiting, prepare_images
 from knarr.releasing.missing_data import find_missing_data
 from knarr.releasing.moved_data import MovedData, images_of
@@ -102,7 +103,14 @@ class Preparation:
         Raises ReleaseFailed, ApiError.
         """
         unchecked = [*unread, *self._judge(self._check_last_copies()), *unlisted_readers(self._http, self._writes)]
-        checks = [self._check_limits, self._check_plan, self._check_images, self._check_ports, *others]
+        checks = [
+            self._check_limits,
+            self._check_plan,
+            self._check_images,
+            self._check_image_volumes,
+            self._check_ports,
+            *others,
+        ]
         results: SimpleQueue[object] = SimpleQueue()
 
         def work(check: Callable[[], object]) -> None:
@@ -251,8 +259,15 @@ class Preparation:
                     unread.append(f"whether the nodes get the image {image.name}: {reason}")
         return _Result(warnings=list(dict.fromkeys(warnings)), unread=list(dict.fromkeys(unread)))
 
+    @property
+    def _accepts_loss(self) -> bool:
+        return not {"data-lost", "data"}.isdisjoint(self._options.accept)
+
+    def _check_image_volumes(self) -> _Result:
+        return _Result() if self._accepts_loss else _Result(unread=list(unread_image_volumes(self._http, self._writes)))
+
     def _check_last_copies(self) -> _Result:
-        if {"data-lost", "data"} & set(self._options.accept):
+        if self._accepts_loss:
             return _Result()
         stopping = [*filter(stops_pods, self._writes), *readers(self._writes, are_restarted=True)]
         try:

@@ -86,7 +86,7 @@ class RunningCopy:
 
     def real_command(self, change: Change) -> tuple[str, ...]:
         """`compose up` would refuse a harmful change, or take it back. The plan is compared with the change itself."""
-        forcing = ("--watch=0", "--rollback=never", "--accept=data,lasting")
+        forcing = ("--watch=0", "--rollback=never", "--accept=data,lasting,not-read")
         return (*self.command(change), *(forcing if change.words[0] == "compose" else ()))
 
     def deploy(self) -> None:

@@ -142,6 +142,16 @@ def test_an_image_that_no_node_describes_stops_a_release_that_might_hide_data(
     assert image_of(client, "deployment/db") == "db:2"
 
 
+def test_a_volume_of_the_image_stops_a_user_who_may_not_ask_its_node_for_data(client, as_user, monkeypatch):
+    plans.skip_plans(monkeypatch)
+    answer_for_images(monkeypatch, v2=("present", {"Volumes": {"/data": {}}}))
+    release(client, web(1))
+    assert as_user("pods/log", [web(2)])[0] == 0
+    code, said = as_user("pods/log", [web(3)])
+    assert code == 1 and "whether web has data in /data" in said
+    assert as_user("nodes", [web(3)])[0] == 0
+
+
 def test_a_refused_trial_of_a_command_stops_the_release(client, monkeypatch):
     plans.skip_plans(monkeypatch)
     release(client, web(1, spec=RECREATE))
