@@ -17,6 +17,7 @@ from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.diagnosis.data_losses import data_losses
 from knarr.kits.objects import Object, at
 from knarr.kits.text.quantity import quantity
+from knarr.kits.text.wording import format_names
 from knarr.planning.child import Child
 from knarr.planning.errors import PlanError
 from knarr.planning.rehearsal import rehearse
@@ -243,7 +244,12 @@ class Preparation:
         A node that cannot be asked matters only if the old pods stop first. Otherwise they outlast a failed pull.
         """
         workloads = [each.after for each in self._writes if each.after and _needs_images(each)]
-        waiting = Waiting(self._switching.deadline, lambda name: self._options.say(f"pulling {name}"), self._ended)
+        waiting = Waiting(
+            deadline=self._switching.deadline,
+            on_pull=lambda name: self._options.say(f"pulling {name}"),
+            on_copy=lambda name, nodes: self._options.say(f"copying {name} to {format_names(nodes)}"),
+            stop=self._ended,
+        )
         prepared = prepare_images(self._http, workloads, self._items, waiting)
         if prepared.problems:
             return self._result_of(prepared.problems)
