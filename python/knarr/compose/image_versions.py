@@ -94,7 +94,8 @@ class Images:
         An image that no node has is assumed to resemble the service's last image.
         """
         choices = self._choose_all(pull, float("inf"), None, looks_only=True)
-        self._refuse_failures([each for each in choices if self._policy(each.component, pull) == "Never"], "")
+        never_pulled = (each for each in choices if self._policy(each.component, pull) == "Never")
+        self._refuse_failures([each for each in never_pulled if not each.image.is_listed], "")  # `up` awaits a copy.
         for component, known, image in choices:
             if image.doubts and (image.obstacle or any(each.state == "unknown" for each in image.reports)):
                 self._warn(image.doubts[0])

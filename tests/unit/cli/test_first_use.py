@@ -141,12 +141,11 @@ async def test_the_commands_of_a_builds_warnings_remove_them(cluster):
             return await image_users.warnings(http, {Entry(f"docker.io/library/web:{tag}", "sha256:1"): "sha256:2"})
 
         cluster.client.patch("deployment/web", {"spec": {"paused": True}}, namespace="shop")
-        assert "the tag latest" in (await warnings("latest"))[0]
-        policy, tag = await warnings("1")
-        assert "shop/web has imagePullPolicy Always" in policy and "uses web:latest" in tag
-        for text in (policy, tag):
-            words = shlex.split(text.partition(": knarr ")[2])
-            assert kubectl.main([*words, "--kubeconfig", str(cluster.kubeconfig)], "knarr") == 0
+        assert not any("registry" in each for each in await warnings("latest"))
+        (tag,) = await warnings("1")
+        assert "uses web:latest" in tag
+        words = shlex.split(tag.partition(": knarr ")[2])
+        assert kubectl.main([*words, "--kubeconfig", str(cluster.kubeconfig)], "knarr") == 0
         assert all("still runs the earlier web:1" in each for each in await warnings("1"))
 
 

@@ -111,7 +111,7 @@ def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> Non
     package = Path(knarr.__file__).parent
     files = (file for part in ("agent", "network", "cluster") for file in (package / part).rglob("*.py"))
     assert {str(file.relative_to(package)) for file in files if "Informer(" in file.read_text()} == {
-        "agent/images/peers.py",
+        "agent/images/sync.py",
         "agent/node/status.py",
         "agent/parts/network.py",
         "agent/parts/pods.py",

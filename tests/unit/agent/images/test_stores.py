@@ -18,6 +18,8 @@ from knarr.agent.host.mounts import MountSource
 from knarr.agent.images import store as module
 from knarr.agent.images.store import ContainerdStore, DockerStore, archive_timeout_seconds, store_of
 from knarr.agent.runtime import RuntimeCallError
+from knarr.agent.runtime.docker.engine import Engine
+from knarr.agent.runtime.docker.pulled_images import PulledImages
 from knarr.containerd import ArchiveError, Error, NoSpace, NotFound
 from knarr.containerd.images import chain_ids
 
@@ -288,6 +290,49 @@ async def test_a_damaged_export_leaves_nothing(docker, tmp_path, archive):
     with pytest.raises(ImageMissing, match="Docker has no image"):
         await docker.store.unpack("sha256:gone", tmp_path)
     assert not os.listdir(tmp_path)
+
+
+class OldEngine(Engine):
+    """Describes its image as empty, and cannot export it. The image has no command."""
+
+    def __init__(self):
+        super().__init__()
+        self.containers, self.created = {}, 0
+
+    async def call(self, method, path, query=None, body=None):
+        if path.startswith("/images/"):
+            return {"Id": ID, "Architecture": "", "Config": {"Volumes": None}}
+        if method == "DELETE":
+            assert query == {"v": "1"}
+            return self.containers.clear()
+        if method == "GET":
+            return {"Config": self.containers["c"]}
+        if "Cmd" not in body:
+            raise RuntimeCallError("no command specified")
+        self.containers["c"], self.created = {"Volumes": {"/data": {}}, "Cmd": body["Cmd"]}, self.created + 1
+        return {"Id": "c"}
+
+    async def stream(self, _method, path, stall_seconds):
+        yield tar_of({"a": b"file"} if path == "/containers/c/export" else {})
+
+
+async def test_an_image_that_docker_describes_as_empty_is_read_from_a_container(docker, tmp_path):
+    store = DockerStore(engine := OldEngine())
+    for _ in range(2):
+        assert await store.image_config(ID) == {"Volumes": {"/data": {}}, "Cmd": None}
+    assert engine.created == 1
+    await store.unpack(ID, tmp_path)
+    assert (tmp_path / "root/a").read_bytes() == b"file" and not engine.containers
+
+
+async def test_docker_has_a_registrys_digest_only_for_the_tags_that_knarr_has_pulled(tmp_path):
+    pulled = PulledImages(tmp_path)
+    pulled.add(ID)
+    pulled.set_digest(WEB, "sha256:index", ID)
+    store = DockerStore(Mock(), PulledImages(tmp_path))
+    assert [await store.pulled_digest(name) for name in (WEB, "r.io/built:1")] == ["sha256:index", ""]
+    pulled.remove(ID)
+    assert await store.pulled_digest(WEB) == "" and not pulled.ids()
 
 
 async def test_the_unpacking_is_told_when_no_pod_waits_any_more(docker, tmp_path, monkeypatch):
