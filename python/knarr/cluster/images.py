@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from knarr.agent import AgentError, node_config
-from knarr.agent.images.image_list import Entry, entries
+from knarr.agent.images.image_list import Entry, ImageList, entries
 from knarr.agent.images.store import store_of
 from knarr.agent.images.sync_status import LASTING_SECONDS, Transfer, transfers_of
 from knarr.agent.node.image_status import reports_image
@@ -31,7 +31,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 from knarr.containerd import ArchiveError, full_name
 from knarr.containerd.archive import spool
-from knarr.conventions.loaded_images import LIST, LOADED_PREFIX, NAMESPACE
+from knarr.conventions.loaded_images import LIST, LOADED_PREFIX, NAMESPACE, REMOVED_PREFIX
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import at, is_ready, name_of
 from knarr.kits.system.presence import exists
@@ -173,15 +173,19 @@ def list_images(config: Config) -> list[Image]:
 
 
 def remove(config: Config, names: Sequence[str], say: Say) -> None:
-    """Remove images from the list; the nodes then delete them. Warns of images that are in use. Raises Refusal."""
+    """Remove images from the list. The nodes then delete them, and may pull their names from registries.
+
+    Warns of images that are in use. Raises Refusal.
+    """
 
     async def ask() -> None:
         async with admin_client(config) as client:
-            known = {entry.name: entry for entry in entries(await read_image_list(client))}
+            listed = ImageList.parse(await read_image_list(client) or {})
+            chosen = set()
             for name in names:
-                if name not in known and full_name(name) not in known:
+                if not (entry := listed.entries.get(name) or listed.find(full_name(name))) or "@" in name:
                     raise Refusal(f"image {name} was not loaded", "`knarr image list` shows them")
-            chosen = {known[name if name in known else full_name(name)] for name in names}
+                chosen.add(entry)
             users = await unused_images.users_of(client, chosen, say)
             await patch_image_list(client, {entry.key: None for entry in chosen})
         for entry, (first, *others) in users.items():
@@ -225,12 +229,13 @@ async def patch_image_list(client: HttpClient, data: dict[str, str | None]) -> N
     """Change entries of the list; None removes an entry."""
     now = f"{time.time():.3f}"
     times = {LOADED_PREFIX + key: None if text is None else now for key, text in data.items()}
-    patch = {"metadata": {"name": LIST, "annotations": times}, "data": data}
+    patch = {"metadata": {"annotations": times | dict.fromkeys(REMOVED_PREFIX + key for key in data)}, "data": data}
     try:
         await client.patch(CONFIG_MAPS, LIST, patch, NAMESPACE)
     except NotFound:
         try:
-            await client.create(CONFIG_MAPS, {"apiVersion": "v1", "kind": "ConfigMap", **patch}, NAMESPACE)
+            fields = {"metadata": {"name": LIST, "annotations": times}, "data": data}
+            await client.create(CONFIG_MAPS, {"apiVersion": "v1", "kind": "ConfigMap", **fields}, NAMESPACE)
         except AlreadyExists:
             await client.patch(CONFIG_MAPS, LIST, patch, NAMESPACE)
 

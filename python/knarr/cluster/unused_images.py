@@ -7,11 +7,12 @@ in a workload without pods or in an old revision. Nothing is removed unless all 
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from knarr.agent.images.image_list import Entry, entries, load_times
+from knarr.agent.images.image_list import Entry, entries, load_times, removal_times
 from knarr.client import ApiError, HttpClient, NotFound, resources
 from knarr.client.pages import list_objects
 from knarr.client.protocol import Object, Resource
@@ -20,7 +21,7 @@ from knarr.cluster.image_users import repository_of
 from knarr.cluster.ingress.settings import IMAGE as INGRESS_IMAGE
 from knarr.cluster.waiting import Say
 from knarr.containerd import full_name
-from knarr.conventions.loaded_images import LIST, LOADED_PREFIX, NAMESPACE, pinned_name
+from knarr.conventions.loaded_images import LIST, LOADED_PREFIX, NAMESPACE, REMOVED_PREFIX, pinned_name
 from knarr.kits.objects import at, name_of, namespace_of
 
 # Pods come first, because listing them is slow. That way the templates are still fresh when the images are removed.
@@ -30,6 +31,8 @@ _WORKLOADS: Final = (
     resources.CONTROLLER_REVISIONS,
     *reversed(workload_resources()),
 )
+REMOVED_NAMES_MAX: Final = 2000
+"""How many removed names stay reserved. An object's annotations hold 256 KiB."""
 _WORD: Final = re.compile(r"[\w./:@-]+")
 
 
@@ -41,6 +44,7 @@ class UnusedImages:
     superseded: Sequence[Entry] = ()  # A later build of the same repository was loaded.
     last_builds: Sequence[Entry] = ()
     stale_keys: Collection[str] = ()  # keys that hold the load time of an image that is no longer listed
+    removed_keys: Sequence[str] = ()  # keys of the images that were removed earlier
 
     @property
     def all(self) -> list[Entry]:
@@ -128,16 +132,21 @@ def classify(image_list: Object, references: Collection[str]) -> UnusedImages:
         else:
             last_builds.append(entry)
     stale_keys = times.keys() - set(image_list.get("data") or ())
-    return UnusedImages(int(image_list["metadata"]["resourceVersion"]), superseded, last_builds, stale_keys)
+    removals = removal_times(image_list)
+    revision = int(image_list["metadata"]["resourceVersion"])
+    return UnusedImages(revision, superseded, last_builds, stale_keys, sorted(removals, key=removals.__getitem__))
 
 
 async def remove(client: HttpClient, unused: UnusedImages, chosen: Sequence[Entry]) -> int:
-    """Remove the chosen images, and return the list's new revision.
+    """Remove the chosen images, but keep their names reserved. Returns the list's new revision.
 
     Raises Conflict if the list has changed, as when an image was loaded again.
     """
     keys = [entry.key for entry in chosen]
     times = dict.fromkeys(LOADED_PREFIX + key for key in (*keys, *unused.stale_keys))
+    times |= {REMOVED_PREFIX + key: f"{time.time():.0f}" for key in keys}
+    earlier = [key for key in unused.removed_keys if key not in keys]
+    times |= dict.fromkeys(REMOVED_PREFIX + key for key in [*earlier, *keys][:-REMOVED_NAMES_MAX])
     patch = {"metadata": {"resourceVersion": str(unused.revision), "annotations": times}, "data": dict.fromkeys(keys)}
     return int((await client.patch(resources.CONFIG_MAPS, LIST, patch, NAMESPACE))["metadata"]["resourceVersion"])
 

@@ -7,6 +7,7 @@ from typing import Final
 NAMESPACE: Final = "kube-system"
 LIST: Final = "knarr-images"
 LOADED_PREFIX: Final = "loaded.knarr.dev/"
+REMOVED_PREFIX: Final = "removed.knarr.dev/"
 #: The reasons of a container that waits for a loaded image: it is on its way, or it is not expected to come.
 COPY_PENDING: Final = "ImageCopyPending"
 COPY_FAILED: Final = "ErrImageCopy"

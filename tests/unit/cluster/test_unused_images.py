@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from knarr.agent.images.image_list import Entry, entries
+from knarr.agent.images.image_list import Entry, entries, load_times
 from knarr.agent.images.space_requests import REPEAT_SECONDS, SpaceRequests
 from knarr.agent.node.pressure import Observation
 from knarr.client import ApiError, Conflict, HttpClient, Informer, load_kubeconfig, resources
@@ -122,7 +122,7 @@ async def test_whatever_can_start_a_pod_keeps_its_images(client):
         await unused_images.remove(client, unused, unused.all)
     await unused_images.remove(client, await unused_images.find(client), unused.all)
     assert await listed(client) == used
-    assert len((await images.read_image_list(client))["metadata"]["annotations"]) == len(used)
+    assert len(load_times(await images.read_image_list(client))) == len(used)
 
 
 async def test_a_custom_resource_a_variable_and_an_argument_keep_their_images(client):

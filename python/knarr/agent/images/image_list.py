@@ -4,7 +4,8 @@
         KEY: {"name": "docker.io/library/web:1", "digest": "sha256:...", "size": 1048576, "nodes": []}     [] is all
 
 The time of the load is in the annotation loaded.knarr.dev/KEY, because earlier releases reject an entry that has
-additional fields.
+additional fields. An image that was removed as unused leaves the annotation removed.knarr.dev/KEY, so that no node
+takes its name for a registry's.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from knarr.conventions.loaded_images import LOADED_PREFIX
+from knarr.conventions.loaded_images import LOADED_PREFIX, REMOVED_PREFIX
 from knarr.kits.system.paths import short_id
 from knarr.kits.text.image_references import full_name
 
@@ -63,11 +64,20 @@ def entries(config_map: Mapping[str, Any] | None) -> list[Entry]:
 
 def load_times(config_map: Mapping[str, Any]) -> dict[str, float]:
     """When the images of the list were loaded, by key. Earlier releases do not record it."""
+    return _times(config_map, LOADED_PREFIX)
+
+
+def removal_times(config_map: Mapping[str, Any]) -> dict[str, float]:
+    """When images were removed as unused, by key."""
+    return _times(config_map, REMOVED_PREFIX)
+
+
+def _times(config_map: Mapping[str, Any], prefix: str) -> dict[str, float]:
     times = {}
     for name, text in (config_map.get("metadata", {}).get("annotations") or {}).items():
-        if name.startswith(LOADED_PREFIX):
+        if name.startswith(prefix):
             with suppress(ValueError):
-                times[name.removeprefix(LOADED_PREFIX)] = float(text)
+                times[name.removeprefix(prefix)] = float(text)
     return times
 
 
@@ -77,6 +87,7 @@ class ImageList:
 
     entries: Mapping[str, Entry]  # by name, newest first
     keys: Collection[str]  # including those of invalid entries
+    removed_keys: Collection[str]
     revision: int
 
     @staticmethod
@@ -84,12 +95,17 @@ class ImageList:
         times = load_times(config_map)
         newest_first = sorted(entries(config_map), key=lambda entry: -times.get(entry.key, 0.0))
         revision = int(config_map.get("metadata", {}).get("resourceVersion", 0))
-        return ImageList({entry.name: entry for entry in newest_first}, set(config_map.get("data") or ()), revision)
+        keys = set(config_map.get("data") or ())
+        return ImageList({entry.name: entry for entry in newest_first}, keys, removal_times(config_map), revision)
 
     def find(self, reference: str) -> Entry | None:
-        """The entry for any spelling of an image's name, or for its digest. An invalid entry has no digest."""
+        """The entry for any spelling of an image's name, or for its digest.
+
+        The result has no digest if the entry is invalid, or if the image was removed as unused.
+        """
         if digest := reference.partition("@")[2]:
             pinned = f"{repository_of(reference)}@{digest}"
             return next((each for each in self.entries.values() if each.reference == pinned), None)
         name = full_name(reference)
-        return self.entries.get(name) or (Entry(name, "") if short_id(name) in self.keys else None)
+        is_taken = short_id(name) in self.keys or short_id(name) in self.removed_keys
+        return self.entries.get(name) or (Entry(name, "") if is_taken else None)

@@ -150,7 +150,8 @@ class ImagePuller:
             is_usable = (
                 policy != "Always" and present is not None and await self._may_use(uid, reference, present, secrets)
             )
-            if entry := await self._loaded_entry(name, reference, is_usable):
+            entry = await self._loaded_entry(name, reference, is_usable)
+            if entry is not None and (entry.digest or not is_usable):
                 present, is_usable = await self._loaded_image(uid, name, entry), True
         except (RuntimeCallError, AgentError) as error:
             why = error.message if isinstance(error, AgentError) else error

@@ -13,6 +13,7 @@ import asyncio
 import json
 import logging
 import random
+import shlex
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
@@ -25,7 +26,7 @@ from knarr.client.informer import ObjectSink
 from knarr.client.resources import CONFIG_MAPS
 from knarr.conventions.loaded_images import LIST, NAMESPACE
 from knarr.kits.objects import Object, is_ready, labels_of
-from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.paths import short_id, write_atomic
 from knarr.kits.tasks import Backoff, Latch
 
 from ..config import AgentConfig
@@ -171,7 +172,8 @@ class LoadedImages:
     def request(self, entry: Entry) -> Shortfall:
         """Get an image that a pod waits for before the others. The pod repeats the call while it waits."""
         if not entry.digest:
-            return Shortfall("its entry in the list is damaged; load it again", is_hopeless=True)
+            cure = f"load it again, or let nodes pull that name with `knarr image remove {shlex.quote(entry.name)}`"
+            return Shortfall(f"it was removed as unused, or its entry is damaged; {cure}", is_hopeless=True)
         if not entry.is_for(self._node):
             return Shortfall(f"it was loaded only for {', '.join(entry.nodes)}", is_hopeless=True)
         now = time.monotonic()
@@ -264,7 +266,7 @@ class LoadedImages:
         present = await self._store.present()
         unlisted = known.keys() - {*wanted, *_unnamed_ids(known)}
         # Keep an image whose entry is invalid, but still listed.
-        await self._remove_images([name for name in unlisted if listed.find(name) is None], present, known)
+        await self._remove_images([name for name in unlisted if short_id(name) not in listed.keys], present, known)
         for entry in wanted.values():
             if await self._is_current(entry, present, known):
                 await self._record_arrival(entry, known)

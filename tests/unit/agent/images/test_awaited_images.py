@@ -102,6 +102,16 @@ async def test_an_image_cannot_come_if_it_keeps_failing_while_the_pod_waits(node
     assert await node.start("web") == reason
 
 
+async def test_an_image_that_was_removed_as_unused_is_deleted_but_not_pulled(node):
+    node.stored[WEB.name] = DIGEST
+    await node.follow(WEB)
+    await node.follow(metadata={"annotations": {f"removed.knarr.dev/{WEB.key}": "1"}})
+    assert not node.stored and await node.start("web") == "ErrImageCopy"
+    node.stored[WEB.name] = "sha256:built-on-the-node"
+    assert await node.start("web", "IfNotPresent") == "sha256:built-on-the-node"
+    node.runtime.pull_image.assert_not_called()
+
+
 async def test_tags_and_awaited_images_do_not_wait_for_a_running_copy(node):
     idle, tag = Entry("r.io/idle:1", "sha256:i"), WEB._replace(name="r.io/web:2")
     node.offered = {"a": DB, "b": WEB, "c": idle}

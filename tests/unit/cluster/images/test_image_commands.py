@@ -3,6 +3,7 @@ Method: a fake API, a fake image store and fake builders."""
 
 from __future__ import annotations
 
+import asyncio
 import io
 import os
 import shutil
@@ -14,7 +15,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr.agent import AgentError
-from knarr.agent.images.image_list import Entry, entries
+from knarr.agent.images.image_list import Entry, ImageList, entries
 from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.cluster import builder_copies, image_builders, images
 from knarr.cluster.image_builders import Recipe
@@ -98,6 +99,19 @@ def test_a_prune_removes_nothing_from_a_list_that_has_changed(host, said):
         with refused(message):
             images.prune(host.config, dry_run=False)
     assert images.prune(host.config, dry_run=False) == [WEB] and not listed(host)
+
+
+def test_a_pruned_name_stays_reserved_until_it_is_removed_or_is_among_the_oldest(host, said, monkeypatch):
+    def is_reserved(name):
+        return ImageList.parse(host.client.find(CONFIG_MAPS, LIST, NAMESPACE)).find(name) is not None
+
+    monkeypatch.setattr(images.unused_images, "REMOVED_NAMES_MAX", 1)
+    for name in ("r.io/db:1", NAME):
+        asyncio.run(images.patch_image_list(host.client, {Entry(name, "").key: Entry(name, "sha256:1").text()}))
+        images.prune(host.config, dry_run=False)
+    assert not listed(host) and is_reserved("web:1") and not is_reserved("r.io/db:1")
+    images.remove(host.config, ["web:1"], said)
+    assert not is_reserved("web:1")
 
 
 def test_a_host_that_cannot_load_says_why(host, tmp_path, said):
