@@ -278,6 +278,27 @@ class History:
     def erase(self, user: str, group: str, plural: str, namespace: str, name: str) -> None:
         """Make all masters erase an object's history. Raises OSError."""
 
+    def newest_erasure(self) -> int:
+        """The revision of the newest call of `erase` that this master knows of, or 0. Raises OSError."""
+
+    def finish_erasures(self) -> None:
+        """Remove all erased changes from this history's files now. Raises OSError."""
+
+    def erased_after(self, revision: int, group: str, plural: str, namespace: str, name: str) -> list[str]:
+        """The names of the objects whose history was erased after a revision. An empty namespace or name means all."""
+
+    @staticmethod
+    def erase_in(store: Store, directory: str | PathLike[str]) -> None:
+        """Remove what was erased in `store` from a history that is not in use. Raises OSError."""
+
+    @staticmethod
+    def remove_retired_secrets_in(store: Store, directory: str | PathLike[str]) -> None:
+        """Remove the Secrets that lack the current key of `store` from a history that is not in use. Raises OSError."""
+
+    @staticmethod
+    def may_be_in(directory: str | PathLike[str], group: str, plural: str, namespace: str, name: str) -> bool:
+        """Whether a history that is not in use has a change of an object, or cannot be read."""
+
     def export(self, after: int, upto: int) -> bytes | None:
         """The oldest piece that covers any of these revisions, for another master's `fill`."""
 

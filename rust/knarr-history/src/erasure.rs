@@ -19,7 +19,7 @@ use crate::segment::Segment;
 
 /// The key prefix of erasure requests, which is followed by the object's key. The value is the request's author.
 pub(crate) const ERASED: &[u8] = b"knarr/history/erased/";
-const ERASED_END: &[u8] = b"knarr/history/erased0";
+pub(crate) const ERASED_END: &[u8] = b"knarr/history/erased0";
 
 /// For each erased object, the revision of its latest request.
 #[derive(Clone, Default)]

@@ -10,7 +10,7 @@ use knarr_store::{KeySpace, Op, Store, StoreError, Txn, TxnOutcome};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::change::ObjectKey;
-use crate::erasure::ERASED;
+use crate::erasure::{ERASED, Erasures};
 use crate::error::Error;
 use crate::host::Host;
 use crate::point::Point;
@@ -133,6 +133,22 @@ impl History {
         let put = |key: Vec<u8>| Op::Put { key: key.into(), value: author.encode(), lease: 0 };
         let then = vec![put([ERASED, key.as_bytes()].concat()), put([AUTHORS, b"erasure"].concat())];
         self.parts.store.txn(Txn { space: KeySpace::Cluster, compare: Vec::new(), then, otherwise: Vec::new() })
+    }
+
+    /// The revision of the newest erasure request that this master has; 0 if there is none.
+    pub fn newest_erasure(&self) -> Result<Revision, Error> {
+        Ok(Erasures::read(&*self.parts.store)?.0.into_values().max().unwrap_or_default())
+    }
+
+    /// Removes all erased changes from the files now, instead of in the background.
+    pub fn finish_erasures(&self) -> Result<(), Error> {
+        loop {
+            let mut guard = self.record_queued();
+            if !guard.as_mut().map_err(|error| error.clone())?.erase_next()? {
+                return Ok(());
+            }
+            MutexGuard::unlock_fair(guard);
+        }
     }
 
     /// Adds the missing changes from a piece made by [`View::export`]. Returns whether anything was added.

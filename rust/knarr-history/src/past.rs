@@ -51,6 +51,13 @@ impl View {
         Ok(objects)
     }
 
+    /// Returns the keys of the wanted objects whose history was erased after `revision`. Their past is not known.
+    pub fn erased_after(&self, wanted: &ObjectKey<'_>, revision: Revision) -> Vec<Bytes> {
+        let (from, to, _) = selection(wanted);
+        let erasures = self.erasures.0.range(Bytes::from(from)..Bytes::from(to));
+        erasures.filter(|(_, erased_at)| **erased_at > revision).map(|(key, _)| key.clone()).collect()
+    }
+
     /// Finds the objects that existed at `revision` and have changed since. Returns each object's version from before
     /// its first such change.
     fn replaced_versions(

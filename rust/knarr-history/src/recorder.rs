@@ -272,14 +272,9 @@ impl Recorder {
 
     fn try_maintain(&mut self) -> Result<bool, Error> {
         let now = self.expiry.read(self.parts.clock.wall(), self.parts.clock.now());
-        // Rewriting frees space in the end, so it may use the store's reserve for a moment.
-        let check_room = |recorder: &Self| {
-            let has_room = recorder.parts.host.space().0 > 4 * recorder.log.segment_bytes;
-            has_room.then_some(()).ok_or(Error::NoRoom)
-        };
         if let Some(step) = retention::next_step(&self.log, &self.parts.settings, now) {
             if step.needs_room() {
-                check_room(self)?;
+                self.require_room_to_rewrite()?;
             }
             return retention::execute(&mut self.log, step).map(|()| true);
         }
@@ -292,7 +287,7 @@ impl Recorder {
             if let Some(segment) =
                 next.as_ref().filter(|segment| secrets::has_retired_values(segment, &*host, followed))
             {
-                check_room(self)?;
+                self.require_room_to_rewrite()?;
                 self.log.edit(segment, |change| {
                     if change.revision <= followed {
                         secrets::remove_retired_values(change, &*host);
@@ -303,11 +298,22 @@ impl Recorder {
             self.check_keys_from = next.map(|segment| segment.end.revision);
             return Ok(true);
         }
+        self.erase_next()
+    }
+
+    /// Rewriting frees space in the end, so it may use the store's reserve for a moment.
+    fn require_room_to_rewrite(&self) -> Result<(), Error> {
+        let has_room = self.parts.host.space().0 > 4 * self.log.segment_bytes;
+        has_room.then_some(()).ok_or(Error::NoRoom)
+    }
+
+    /// Removes erased changes from one segment. Returns whether more may be left.
+    pub fn erase_next(&mut self) -> Result<bool, Error> {
         let Some(key) = self.to_erase.last().cloned() else { return Ok(false) };
         self.flush();
         match self.erasures.find_segment(&self.log, &key) {
             Some(segment) => {
-                check_room(self)?;
+                self.require_room_to_rewrite()?;
                 self.log.edit(&segment, |change| !self.erasures.applies_to(change))?;
             }
             None => drop(self.to_erase.pop()),

@@ -1,14 +1,16 @@
 //! `_core.History`: a master's record of changes. `_core.pyi` describes the methods.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::{Disk, DiskError, Revision, WallTime};
 use knarr_encryption::EncryptedStore;
-use knarr_history::{Error, History, Host, Include, ObjectKey, Point, RecordedChange, Search, Settings, Version};
+use knarr_history::{
+    Error, History, Host, Include, ObjectKey, Point, RecordedChange, Search, SetAside, Settings, Version,
+};
 use knarr_io::{DirectoryDisk, SystemClock};
 use knarr_machinery::author::Class;
 use knarr_machinery::{Machinery, Options, Request, Response, Verb};
@@ -63,6 +65,10 @@ pub(crate) struct PyHistory {
     history: Arc<History>,
     machinery: Arc<Machinery>,
     bytes_max: u64,
+}
+
+fn open_set_aside(directory: &Path) -> Result<SetAside, Error> {
+    SetAside::open(Arc::new(DirectoryDisk::open(directory)?))
 }
 
 fn to_seconds(time: WallTime) -> f64 {
@@ -302,6 +308,46 @@ impl PyHistory {
     ) -> PyResult<()> {
         let object = ObjectKey { group, plural, namespace, name };
         block_on(py, async { self.history.erase(user, &object).await })?.map(drop).map_err(os_error)
+    }
+
+    fn newest_erasure(&self, py: Python<'_>) -> PyResult<u64> {
+        py.detach(|| self.history.newest_erasure()).map(|revision| revision.0).map_err(os_error)
+    }
+
+    fn finish_erasures(&self, py: Python<'_>) -> PyResult<()> {
+        py.detach(|| self.history.finish_erasures()).map_err(os_error)
+    }
+
+    #[staticmethod]
+    fn erase_in(py: Python<'_>, store: &Store, directory: PathBuf) -> PyResult<()> {
+        let store = store.raw();
+        py.detach(|| open_set_aside(&directory)?.erase(&*store)).map_err(os_error)
+    }
+
+    #[staticmethod]
+    fn remove_retired_secrets_in(py: Python<'_>, store: &Store, directory: PathBuf) -> PyResult<()> {
+        let host = DirectoryHost { directory, encryption: store.encryption() };
+        py.detach(|| open_set_aside(&host.directory)?.remove_retired_secrets(&host)).map_err(os_error)
+    }
+
+    #[staticmethod]
+    fn may_be_in(py: Python<'_>, directory: PathBuf, group: &str, plural: &str, namespace: &str, name: &str) -> bool {
+        let object = ObjectKey { group, plural, namespace, name };
+        py.detach(|| open_set_aside(&directory)?.has(&object)).unwrap_or(true)
+    }
+
+    fn erased_after(
+        &self,
+        py: Python<'_>,
+        revision: u64,
+        group: &str,
+        plural: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Vec<String> {
+        let wanted = ObjectKey { group, plural, namespace, name };
+        let keys = py.detach(|| self.history.view().erased_after(&wanted, Revision(revision)));
+        keys.iter().filter_map(|key| ObjectKey::parse(key)).map(|object| object.name.to_owned()).collect()
     }
 
     fn export<'py>(&self, py: Python<'py>, after: u64, upto: u64) -> Option<Bound<'py, PyBytes>> {
