@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from typing import Final, Literal, NamedTuple
 
 from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.conventions.scratch_space import is_scratch_path
 from knarr.conventions.volume_backups import BackupResult, host_of, is_local_path
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS, WORKLOAD_KINDS, workload_kind
 from knarr.diagnosis.sub_paths import sub_path
@@ -240,6 +241,24 @@ def mounts_of(container: Object) -> dict[str, Object]:
     """The mounts and block devices, by their paths."""
     mounts = {_join_path("/", each["mountPath"]): each for each in container.get("volumeMounts") or ()}
     return mounts | {_join_path("/", each["devicePath"]): each for each in container.get("volumeDevices") or ()}
+
+
+def ephemeral_paths(workload: Object) -> dict[str, bool]:
+    """The mount paths of the volumes that are deleted with the pod, and whether each path may hold data.
+
+    A volume in memory holds no data, and neither does a mount that is read-only or named like scratch space.
+    """
+    spec = at(workload, *POD_SPEC_PATHS[workload["kind"]]) or {}
+    volumes = {each["name"]: each for each in spec.get("volumes") or () if each.keys() & {"emptyDir", "ephemeral"}}
+    sidecars = [each for each in spec.get("initContainers") or () if "restartPolicy" in each]
+    mounts = [each for one in (*sidecars, *spec.get("containers", ())) for each in mounts_of(one).items()]
+    mounts = [(path, mount) for path, mount in mounts if mount["name"] in volumes]
+    scratch = {name for name, each in volumes.items() if at(each, "emptyDir", "medium") or is_scratch_path(name)}
+    paths: dict[str, bool] = {}
+    for path, mount in mounts:
+        is_scratch = mount["name"] in scratch or is_scratch_path(path) or bool(mount.get("readOnly"))
+        paths[path] = paths.get(path, False) or not is_scratch
+    return paths
 
 
 def _volume_row(volume: Object, part: str, namespace: str, index: _Index, of_pods: DataRow) -> DataRow | None:

@@ -11,13 +11,12 @@ from itertools import islice
 
 from knarr.client.protocol import Object
 from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.conventions.scratch_space import is_scratch_path
 from knarr.diagnosis.data_losses import data_losses, is_bound_to_host
-from knarr.diagnosis.data_table import data_table, mounts_of
-from knarr.kits.objects import at, name_of
+from knarr.diagnosis.data_table import data_table, ephemeral_paths
+from knarr.kits.objects import name_of
 from knarr.kits.text.wording import format_names
 from knarr.plan_engine.course import Course
-from knarr.plan_engine.outlines import Outlines, pod_spec_of
+from knarr.plan_engine.outlines import Outlines
 from knarr.plan_engine.records import Key, Pod, Ref, State
 from knarr.plan_engine.workloads import harm, unknown
 from knarr.planning.pod_data import EndedPod
@@ -146,24 +145,6 @@ def ended_pods(
         staying = after.uids(ref)
         pods = {key: pod for key, pod in before.pods.get(ref, {}).items() if pod.phase == "Running"}
         pods = {key: pod for key, pod in pods.items() if pod.uid not in staying or pod.uid in restarted}
-        paths = _ephemeral_paths(before.outlines.workload(ref)) if pods else {}
+        paths = ephemeral_paths(before.outlines.workload(ref)) if pods else {}
         for (_, name), pod in pods.items():
             yield EndedPod(*ref, name, pod.uid, pod.node, paths, is_replaced=pod.uid not in staying)
-
-
-def _ephemeral_paths(workload: Object) -> dict[str, bool]:
-    """The mount paths of the volumes that are deleted with the pod, and whether each path may hold data.
-
-    A volume in memory holds no data, and neither does a mount that is read-only or named like scratch space.
-    """
-    spec = pod_spec_of(workload)
-    volumes = {each["name"]: each for each in spec.get("volumes") or () if each.keys() & {"emptyDir", "ephemeral"}}
-    sidecars = [each for each in spec.get("initContainers") or () if "restartPolicy" in each]
-    mounts = [each for one in (*sidecars, *spec["containers"]) for each in mounts_of(one).items()]
-    mounts = [(path, mount) for path, mount in mounts if mount["name"] in volumes]
-    scratch = {name for name, each in volumes.items() if at(each, "emptyDir", "medium") or is_scratch_path(name)}
-    paths: dict[str, bool] = {}
-    for path, mount in mounts:
-        is_scratch = mount["name"] in scratch or is_scratch_path(path) or bool(mount.get("readOnly"))
-        paths[path] = paths.get(path, False) or not is_scratch
-    return paths

@@ -16,6 +16,7 @@ from knarr.undo import limits, losses, recreation, volumes
 from knarr.undo.completeness import check_history
 from knarr.undo.custom_objects import plan_custom_objects
 from knarr.undo.effects import Effect, is_orphaned
+from knarr.undo.ephemeral_data import ephemeral_losses
 from knarr.undo.facts import Facts, Listed
 from knarr.undo.field_managers import MANAGER, manager_names
 from knarr.undo.former_state import present_object
@@ -403,6 +404,7 @@ class _Planner:
             if edits:
                 plan.warnings.append(Note(f"{key} is deleted, although it was changed {author_of(edits[-1])}", key=key))
         plan.dangers += losses.dangers(facts, plan.steps, {each.key for each in self._effects})
+        plan.dangers += ephemeral_losses(self._effects, plan.steps)
 
 
 def _rescue(dependent: Listed) -> Step:
