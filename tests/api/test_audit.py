@@ -169,8 +169,10 @@ def test_a_failing_webhook_delays_events_and_counts_those_that_do_not_fit(tmp_pa
         assert f'apiserver_audit_error_total{{plugin="webhook"}} {status["lost"]}\n' in metrics
 
         receiver.code = 200
-        eventually(lambda: len(receiver.events) == 12 - status["lost"] and not webhook.status()["error"])
-        first, large = receiver.events[:2]
+        eventually(lambda: len(receiver.events) == 13 - status["lost"] and not webhook.status()["error"])
+        [gap] = (each for each in receiver.events if each["verb"] == "lose")
+        assert gap["annotations"] == {"knarr.dev/lost-events": str(status["lost"])}
+        first, large, *_ = (each for each in receiver.events if each is not gap)
         assert first["auditID"] == "first"
         assert "requestObject" not in large and large["annotations"]["audit.k8s.io/truncated"] == "true"
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from knarr import _core
 from knarr.apiserver.audit.backend import Backend
@@ -18,15 +19,16 @@ class AuditOptions:
     log: LogFile | None = None
     webhook: str = field(default="", repr=False)
     webhook_file: str = ""  # where `webhook` was read from
+    state_dir: Path | None = None  # for the files by which a start finds the events that a crash has lost
 
 
 def start(registry: Registry, options: AuditOptions) -> list[Backend]:
     """Audit the server's requests from now on."""
-    backends = [] if options.log is None else [Backend("log", options.log)]
+    backends = [] if options.log is None else [Backend("log", options.log, options.state_dir)]
     if options.webhook:
         from knarr.apiserver.audit.webhook import Webhook  # loads the HTTP client
 
-        backends.append(Backend("webhook", Webhook(options.webhook, options.webhook_file)))
+        backends.append(Backend("webhook", Webhook(options.webhook, options.webhook_file), options.state_dir))
     queues = [each.queue for each in backends]
     _core.start_audit(registry.gateway, registry.machinery, options.policy.encode(), queues)
     for backend in backends:

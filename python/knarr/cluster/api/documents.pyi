@@ -72,6 +72,7 @@ class AuditBackend(TypedDict):
     events: int
     lost: int
     waitingBytes: int
+    gapBeforeStart: NotRequired[dict[str, str] | None]
     error: str
 
 class LoginProvider(TypedDict):

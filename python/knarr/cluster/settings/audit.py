@@ -72,4 +72,5 @@ def options(config: Config) -> AuditOptions | None:
         log,
         files.get("audit_webhook_config_file", ""),
         config.audit_webhook_config_file or "",
+        config.paths.run,
     )

@@ -24,7 +24,10 @@ def backends(config: Config) -> list[AuditBackend]:
 def lines(states: list[AuditBackend]) -> list[str]:
     def line(each: AuditBackend) -> str:
         failing = f": {each['error']}" if each["error"] else ""
-        return f"audit       {each['destination']} ({each['events']} events, {each['lost']} lost){failing}"
+        counts = f"{each['events']} events, {each['lost']} lost"
+        if gap := each.get("gapBeforeStart"):
+            counts += f", and a gap from {gap['since'][:19]}Z to {gap['until'][:19]}Z"
+        return f"audit       {each['destination']} ({counts}){failing}"
 
     return [line(each) for each in states]
 
