@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from knarr.kubectl.flags import Flag
 
 COMMAND_WORDS: Final = "knarr.command_words"  # The key in click's context for the command's words, e.g. `volume list`.
+TYPED_FLAGS: Final = "knarr.typed_flags"  # The key for the last value of each flag, before click has parsed them.
 #: A subcommand can be called by any name in its tuple.
 _ALIASES: Final = (("list", "ls"), ("remove", "rm", "delete"))
 #: These flags are not global, but many commands have them. Their value may look like a command: `--data-dir store`.
@@ -43,11 +44,14 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
     levels = [_level(context, "", context.command)]
     # The flags that the preceding command does not declare: (the flag and its value, the number of levels before it).
     strays: list[tuple[list[str], int]] = []
+    typed = context.meta[TYPED_FLAGS] = {}
     while rest and rest[0] != "--":
         level = levels[-1]
         if _is_flag(rest[0]):
             flag = _pop_flag(context, rest, levels)
-            if _flag_name(flag[0]) in level.options:
+            flag_name = _flag_name(flag[0])
+            typed[flag_name] = flag[1] if flag[1:] else flag[0].removeprefix(flag_name).removeprefix("=")
+            if flag_name in level.options:
                 level.words += flag
             else:
                 strays.append((flag, len(levels)))

@@ -13,7 +13,8 @@ from typing import Any, Final
 import click
 
 from knarr.cli import verbs
-from knarr.cli.flag_order import COMMAND_WORDS, arrange
+from knarr.cli.flag_order import COMMAND_WORDS, TYPED_FLAGS, arrange
+from knarr.cli.global_flags import open_session
 from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
 from knarr.kits.build_stamp import BUILD
@@ -42,6 +43,12 @@ _LONG_RUNNING: Final = (
     "scheduler",
     "server",
     "up",
+)
+#: These commands change objects or data, so a plain `knarr undo` refers to them even if they have changed nothing.
+_CHANGING: Final = (
+    *(f"compose {each}" for each in ("down", "pull", "restart", "run", "start", "stop", "up")),
+    *(f"volume {each}" for each in ("discard", "move", "purge", "restore")),
+    *("host remove", "ingress disable", "ingress enable", "tenant"),
 )
 _KUBECTL_SUMMARIES: Final = {
     "apply": "Create or update the objects in a manifest.",
@@ -124,7 +131,7 @@ class Verbs(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
-            with _history_entry(ctx.meta.get(COMMAND_WORDS, [])):
+            with _noted_if_changing(ctx), _history_entry(ctx.meta.get(COMMAND_WORDS, [])):
                 return super().invoke(ctx)
         except KeyboardInterrupt:
             # Not every command is safe to repeat: a second restore replaces newer data.
@@ -136,6 +143,23 @@ class Verbs(click.Group):
             if (text := error.format_message()) != escape(text):  # click prints it, not `echo`.
                 raise click.UsageError(escape(text), error.ctx) from None
             raise
+
+
+def _noted_if_changing(context: click.Context) -> AbstractContextManager[object]:
+    """Note a command that tries to change a cluster. This happens first, because it may fail before it connects."""
+    words, typed = context.meta.get(COMMAND_WORDS, []), context.meta.get(TYPED_FLAGS, {})
+    only_prints = typed.keys() & {"-h", "--help", *(("-o", "--output") if words == ["tenant"] else ())}
+    if " ".join(words) not in _CHANGING or only_prints:
+        return nullcontext()
+    from knarr.kubectl.changing_commands import noted
+
+    session = open_session(typed.get("-n") or typed.get("--namespace", ""))
+    own_kubeconfig = f"{typed['--data-dir']}/admin.conf" if "--data-dir" in typed else ""
+    session.flags.kubeconfig = typed.get("--kubeconfig", own_kubeconfig)
+    session.flags.context = typed.get("--context", "")
+    if any(map(Path.is_fifo, session.kubeconfigs)):  # A pipe can be read only once, and the command needs it.
+        return nullcontext()
+    return noted(session, words)
 
 
 def _history_entry(words: list[str]) -> AbstractContextManager[None]:

@@ -6,13 +6,14 @@ The headers are those of kubectl (KEP-859). Other servers ignore them.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any, Final
 
 #: Tasks inherit the headers, but threads and child processes do not.
 _HEADERS: Final[ContextVar[tuple[tuple[str, str], ...]]] = ContextVar("command_headers", default=())
+_LISTENER: Final[ContextVar[Callable[[str], object] | None]] = ContextVar("session_listener", default=None)
 
 
 @contextmanager
@@ -22,14 +23,38 @@ def one_command(name: str, *, is_separate: bool = False, session: str = "") -> I
     In a nested block, the writes belong to the outer command, unless `is_separate` is set. Pass the `session` of an
     earlier block to add the writes to that block's history entry.
     """
-    headers = (("Kubectl-Command", ascii(name)[1:-1]), ("Kubectl-Session", session or new_session()))
-    token = _HEADERS.set(headers if is_separate else _HEADERS.get() or headers)
+    if _HEADERS.get() and not is_separate:
+        yield
+        return
+    session = session or new_session()
+    if listener := _LISTENER.get():
+        listener(session)
+    with _set(_HEADERS, (("Kubectl-Command", ascii(name)[1:-1]), ("Kubectl-Session", session))):
+        yield
+
+
+def are_sessions_reported() -> bool:
+    return _LISTENER.get() is not None
+
+
+@contextmanager
+def reporting_sessions(listener: Callable[[str], object]) -> Iterator[None]:
+    """Report each session that the block writes with, before its first write."""
+    if session := dict(_HEADERS.get()).get("Kubectl-Session"):
+        listener(session)
+    with _set(_LISTENER, listener):
+        yield
+
+
+@contextmanager
+def _set[T](variable: ContextVar[T], value: T) -> Iterator[None]:
+    token = variable.set(value)
     try:
         yield
     finally:
         # `reset` fails if the garbage collector closes an abandoned coroutine, because that happens in another context.
         with suppress(ValueError):
-            _HEADERS.reset(token)
+            variable.reset(token)
 
 
 def command_options(method: str) -> dict[str, Any]:

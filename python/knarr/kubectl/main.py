@@ -19,6 +19,7 @@ from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
 from knarr.kits.text.printing import echo, print_data, with_label
 from knarr.kubectl import commands, kuberc, plugins
+from knarr.kubectl.changing_commands import noted_if_changing
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import AggregateError, CommandError, Exit, UsageError, format_for_user
 from knarr.kubectl.flags import Flag, parse
@@ -147,7 +148,7 @@ def _run(arguments: list[str], program: str, fallback: Fallback, hints: list[str
 
         session.warn("Flag --record has been deprecated, --record will be removed in the future")
         session.change_cause = change_cause(line)
-    with one_command(" ".join(path)):
+    with noted_if_changing(session, names_), one_command(" ".join(path)):
         command.run(session, line)
     session.check_warnings()
 

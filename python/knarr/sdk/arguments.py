@@ -169,7 +169,7 @@ _MOMENT: Final = must_be(
     lambda value: isinstance(value, str | timedelta | datetime) or _is_seconds_ago(value),
 )
 _CHECKS: Final[dict[str, Check]] = {
-    **dict.fromkeys(("all", "connect", "follow", "force", "missing_ok", "partial"), _FLAG),
+    **dict.fromkeys(("accept_unchecked", "all", "connect", "follow", "force", "missing_ok", "partial"), _FLAG),
     **dict.fromkeys(("previous", "secrets", "system", "text", "timestamps", "tty"), _FLAG),
     **dict.fromkeys(("component", "context", "field_manager", "grep", "name"), _text()),
     **dict.fromkeys(("limit", "page", "tail"), _DIGITS),

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -17,6 +17,7 @@ from knarr.client.errors import Forbidden, InputError
 from knarr.client.http import HttpClient
 from knarr.client.moments import Moment, parse_moment, parse_past_moment
 from knarr.client.protocol import Resource
+from knarr.client.recent_commands import noted_command
 from knarr.sdk.arguments import ENTRY_ID, USER_NAME, checked, optional_reference
 from knarr.sdk.kinds import ALL, Kinds, Target
 from knarr.sdk.selectors import Selector, label_selector
@@ -32,7 +33,9 @@ def one_entry[Method: Callable[..., Awaitable[Any]]](method: Method) -> Method:
 
     @wraps(method)
     async def call(self: Any, /, *arguments: Any, **options: Any) -> Any:
-        with one_command(f"{self._manager} {method.__name__}"):
+        name = f"{self._manager} {method.__name__}"
+        noted = nullcontext() if options.get("dry_run") else noted_command(self._http.connection, name, is_saved=False)
+        with noted, one_command(name):
             return await method(self, *arguments, **options)
 
     return cast("Method", call)

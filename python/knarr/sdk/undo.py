@@ -39,14 +39,16 @@ class Undoing:
         namespace: str | None = None,
         dry_run: bool = False,
         partial: bool = False,
+        accept_unchecked: bool = False,
         timeout: float | None = 600,  # noqa: ASYNC109 - SyncClient cannot use asyncio.timeout
     ) -> UndoPlan:
         """Undo an entry of the history, without a prompt. The undo is complete only if the result's `missing` is empty.
 
-        entry: an entry or its id; None: your own last one.
+        entry: an entry or its id; None: that of your last call, or after a complete undo the one before it.
         target: undo only what happened to this object, such as "deployment/web".
         dry_run: change nothing. The result has the steps and the refusals.
         partial: leave out the objects that are refused, and undo the others.
+        accept_unchecked: go on even if a check cannot read what it needs.
         timeout: how many seconds to wait for a deletion to end, or for a volume.
         Raises knarr.undo.UndoFailed if it is refused or cannot go on, and HistoryUnavailable.
         """
@@ -60,6 +62,7 @@ class Undoing:
             only=None if target is None else await find_object(self._http, self._kinds, target, namespace),
             is_dry_run=bool(dry_run),
             is_partial=bool(partial),
+            accepts_unchecked=bool(accept_unchecked),
             seconds=math.inf if timeout is None else timeout,
         )
         plan = await undo(self._http, request)

@@ -23,6 +23,15 @@ class Listed(NamedTuple):
     item: Object
 
 
+class FailedList(NamedTuple):
+    """A kind whose objects could not be listed."""
+
+    resource: Resource
+    namespace: str
+    error: str
+    is_forbidden: bool
+
+
 class BinSearch(NamedTuple):
     """The outcome of the search for a deleted local volume. The first two fields are "" if its data is not found."""
 
@@ -46,6 +55,9 @@ class Facts:
     outdated: set[Key] = field(default_factory=set)  # objects whose kind is served only in other versions now
     owner_keys: dict[str, Key] = field(default_factory=dict)  # the keys of the deleted objects' owners, by uid
     listed: list[Listed] = field(default_factory=list)  # possible dependents and contents
+    failed_lists: list[FailedList] = field(default_factory=list)
+    stale_apis: list[str] = field(default_factory=list)  # the group versions whose kinds are not known
+    hidden_histories: set[Key] = field(default_factory=set)  # the objects whose later changes the user may not read
     volumes: dict[str, Object] | None = None  # all PersistentVolumes, if they matter and the user may read them
     # The result of searching the bins for each claim, except for the claims that the user may not search for.
     bins: dict[Key, BinSearch] = field(default_factory=dict)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import shlex
 import time
-from contextlib import suppress
 from typing import Final
 
 from knarr.client import resources as kinds
@@ -36,8 +35,11 @@ async def misplaced_pods(client: HttpClient, facts: Facts, plan: UndoPlan) -> li
     notes = []
     for effect in facts.effects():
         if effect.key not in named and (paths := _removed_host_paths(effect)):
-            with suppress(Forbidden):
+            try:
                 notes += await _misplacement_notes(client, facts, effect, paths)
+            except Forbidden:
+                question = f"whether the pods of {effect.key} run on the nodes that have their directories"
+                notes.append(Note(f"you may not read {question}", "see `knarr get pods -o wide`", effect.key))
     return notes
 
 

@@ -19,7 +19,7 @@ from knarr.undo.effects import is_orphaned
 from knarr.undo.facts import Facts, Listed
 from knarr.undo.needed_data import operated_workloads
 from knarr.undo.objects import Key
-from knarr.undo.plan import Note, Step, UndoPlan
+from knarr.undo.plan import Note, Step
 
 
 def dangers(facts: Facts, steps: list[Step], own: set[Key]) -> list[Note]:
@@ -99,18 +99,3 @@ def _claims_deleted_by_scaling(facts: Facts, step: Step, operated: dict[Key, Obj
         if live and key.is_a(kinds.STATEFUL_SETS) and volumes.deletes_scaled_claims(wanted):
             removed = set(ordinals_of(live)) - set(ordinals_of(wanted))
             yield from (each for each in volumes.claims_of(key, wanted, claims) if volumes.ordinal_of(each) in removed)
-
-
-def unattended_refusals(plan: UndoPlan) -> list[Note]:
-    """The refusals of an undo that runs without a confirmation prompt.
-
-    A script assumes that deleted data can be restored from the bin. If the bin cannot keep the data because its disk is
-    full, a person must confirm the deletion.
-    """
-    hint = (
-        "if the data is not needed, run the undo in a terminal without --yes, which asks; or make that change yourself"
-    )
-    causes = dict.fromkeys(each.key for each in plan.dangers if each.is_for_good)
-    return [
-        Note(f"undoing the change to {key} deletes data for good, and nobody was asked", hint, key) for key in causes
-    ]

@@ -21,7 +21,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.kits.objects import at, is_terminating, owners_of, resource_version_of, uid_of
 from knarr.undo import recreation
 from knarr.undo.effects import Effect
-from knarr.undo.facts import Facts, Listed
+from knarr.undo.facts import Facts, FailedList, Listed
 from knarr.undo.objects import Key, undone_entry
 from knarr.undo.plan import UndoFailed
 from knarr.undo.rights import Rights
@@ -96,11 +96,12 @@ class Reader:
 
     async def _discover(self) -> list[ServedResource]:
         if self._served is None:
-            self._served, _ = await discover(self._client)
+            self._served, self.facts.stale_apis = await discover(self._client)
         return self._served
 
     async def _resources(self) -> list[Resource]:
-        return [each.resource for each in await self._discover() if each.preferred and "delete" in each.verbs]
+        served = await self._discover()
+        return [each.resource for each in served if each.preferred and {"list", "delete"} <= {*each.verbs}]
 
     async def _list_dependents(self, effect: Effect) -> None:
         """List the objects that a cascading deletion may remove, whether the entry or the undo causes the cascade."""
@@ -135,7 +136,10 @@ class Reader:
             found = json.loads(await self._client.request("GET", resource.path(namespace), accept=_METADATA))
         except ConnectionFailed:
             raise
-        except ApiError:  # The user may not list this kind, or its add-on is down.
+        except NotFound:  # The kind was just removed.
+            return
+        except ApiError as error:  # The user may not list this kind, or its add-on is down.
+            self.facts.failed_lists.append(FailedList(resource, namespace, error.message, isinstance(error, Forbidden)))
             return
         known = {each.key for each in self.facts.listed}
         for item in found.get("items") or ():
@@ -158,23 +162,26 @@ class Reader:
 
     # The history
 
-    async def _read_changes(self, **filters: Unpack[Filters]) -> None:
-        """Read changes. Changes that are hidden from the user are skipped."""
+    async def _read_changes(self, **filters: Unpack[Filters]) -> bool:
+        """Read changes, without those that are hidden from the user. Returns False if all of them are."""
         wanted: Filters = {"include": "lasting", "after": self._after, "secrets": True, **filters}
-        with suppress(Forbidden):
+        try:
             history = await read_current(self._client, **wanted)
-            self.facts.add_changes([change for entry in history.entries for change in entry.changes])
-            self.facts.gaps.update(history.gaps)
+        except Forbidden:
+            return False
+        self.facts.add_changes([change for entry in history.entries for change in entry.changes])
+        self.facts.gaps.update(history.gaps)
+        return True
 
     async def _read_object_changes(self, key: Key) -> None:
         if not self._followed & {key, key.namespace}:
             self._followed.add(key)
-            await self._read_changes(**_filters(key))
+            if not await self._read_changes(**_filters(key)):
+                self.facts.hidden_histories.add(key)
 
     async def _follow_namespace(self, name: str) -> None:
-        if name and name not in self._followed:
+        if name and name not in self._followed and await self._read_changes(namespace=name):
             self._followed.add(name)
-            await self._read_changes(namespace=name)
 
     async def _follow_deletions(self, deleted: list[Effect]) -> None:
         for effect in deleted:

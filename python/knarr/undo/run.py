@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
@@ -12,14 +13,15 @@ from knarr.client.command_headers import one_command
 from knarr.client.field_diff import field_changes
 from knarr.client.history import Entry, History, read_latest
 from knarr.client.http import HttpClient
+from knarr.client.recent_commands import noted_command
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS
 from knarr.kits.objects import uid_of
 from knarr.undo.boundaries import check_entry
-from knarr.undo.choice import choose_undo_target, command_of, read_entry, single_entry
+from knarr.undo.choice import Chooser, Target, command_of, read_entry, single_entry
 from knarr.undo.executor import Executor, StalePlan, wait_until_gone
 from knarr.undo.facts import Facts
 from knarr.undo.holds import without_unsafe
-from knarr.undo.losses import unattended_refusals
+from knarr.undo.last_command import Caller
 from knarr.undo.needed_data import Need, find_needs
 from knarr.undo.objects import Key
 from knarr.undo.outcome import check_outcome
@@ -28,6 +30,7 @@ from knarr.undo.planner import make_plan, without_refused
 from knarr.undo.reading import Reader
 from knarr.undo.stuck_pods import free_stateful_sets
 from knarr.undo.surroundings import read_surroundings
+from knarr.undo.unchecked import unchecked_steps
 from knarr.undo.volumes import volumes_at_stake
 
 #: The interval between new plans while the undo waits for a deletion. The deletion may never happen, for example if the
@@ -42,6 +45,8 @@ class Request:
     namespace: str = ""  # limits the search for the user's last entry to this namespace
     is_dry_run: bool = False
     is_partial: bool = False
+    accepts_unchecked: bool = False  # whether to carry out steps whose guards could not read what they need
+    is_command_line: bool = False  # whether the user's commands are noted in a file, and not in this process
     seconds: float  # the limit of each wait
     confirm: Callable[[UndoPlan], object] | None = None  # called before writes; raises to prevent them
     # If true, `confirm` does not prompt the user, so the plan is still current when `confirm` returns.
@@ -63,15 +68,26 @@ async def undo(client: HttpClient, request: Request) -> UndoPlan:
 
     Raises UndoFailed, HistoryUnavailable and ApiError.
     """
-    entry_id, author, only, earlier_undo = await choose_undo_target(
-        client, request.entry, request.only, request.namespace, request.say
-    )
-    history = await _read_entry(client, entry_id, author, only, request)
-    command = command_of(history.entries[0].id, only)
-    with one_command(command, is_separate=True):  # A later run recognizes these writes by the command.
-        plan = await _plan_and_write(client, history, only, request)
-    plan.undo_entry = await _entry_made_by(client, plan) if plan.is_done and plan.steps else earlier_undo
+    target = Target(request.entry, only=request.only) if request.entry else await _choose(client, request)
+    history = await _read_entry(client, target.entry, target.user, target.only, request)
+    command = command_of(history.entries[0].id, target.only)
+    noted = noted_command(client.connection, command, is_saved=request.is_command_line)
+    # A later run recognizes these writes by the command.
+    with nullcontext(None) if request.is_dry_run else noted as mark_complete, one_command(command, is_separate=True):
+        plan = await _plan_and_write(client, history, target.only, request)
+        if mark_complete and plan.is_done and not plan.missing:
+            mark_complete()
+    plan.undo_entry = await _entry_made_by(client, plan) if plan.is_done and plan.steps else target.earlier_undo
     return plan
+
+
+async def _choose(client: HttpClient, request: Request) -> Target:
+    async def plan(target: Target) -> UndoPlan:
+        history = await _read_entry(client, target.entry, target.user, target.only, request)
+        return (await _checked_plan(client, history, target.only, request)).plan
+
+    chooser = Chooser(client, await Caller.read(client), request.only, request.namespace, plan, request.say)
+    return await chooser.choose(needs_file=request.is_command_line)
 
 
 async def _read_entry(client: HttpClient, entry_id: str, author: str, only: Key | None, request: Request) -> History:
@@ -140,7 +156,7 @@ def _confirmed_content(plan: UndoPlan) -> object:
 async def _checked_plan(client: HttpClient, history: History, only: Key | None, request: Request) -> _Checked:
     reader = Reader(client, history, only, request.is_partial)
     facts = await reader.read()
-    unchecked = await read_surroundings(client, facts)
+    await read_surroundings(client, facts)
     plan = make_plan(facts)
     if refused := {each.key for each in plan.refusals if each.key}:
         await reader.add_details(refused)
@@ -148,14 +164,16 @@ async def _checked_plan(client: HttpClient, history: History, only: Key | None, 
     facts.bin_problems = await bin_problems(client, volumes_at_stake(facts, plan))
     if facts.bin_problems:
         plan = make_plan(facts)
-    if request.is_confirmed or request.confirm is None:
-        plan.refusals += unattended_refusals(plan)
     effects = facts.effects()
     if only is not None and not effects:
         raise UndoFailed(
             f"the entry {facts.entry.id} has not changed {only}", _hint_for_unchanged_object(facts.entry, only)
         )
-    plan.missing += [] if plan.waits else unchecked
+    unchecked = unchecked_steps(facts, plan, is_attended=request.confirm is not None and not request.is_confirmed)
+    if request.accepts_unchecked:
+        plan.warnings += [replace(each, hint="") for each in unchecked]
+    else:
+        plan.refusals += unchecked
     await Executor(client, plan, request.seconds, request.say).check()
     await check_entry(client, plan)
     needs = find_needs(facts, effects)

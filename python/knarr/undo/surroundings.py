@@ -24,7 +24,7 @@ from knarr.undo import limits, volumes
 from knarr.undo.bin import Bins, requested_source, running_restores
 from knarr.undo.completeness import erasures
 from knarr.undo.effects import Effect, own_effects
-from knarr.undo.facts import BinSearch, Facts
+from knarr.undo.facts import BinSearch, Facts, FailedList
 from knarr.undo.former_state import known_keys
 from knarr.undo.needed_data import (
     WORKLOADS,
@@ -32,10 +32,8 @@ from knarr.undo.needed_data import (
     may_have_operator,
     may_need_data,
     operated_workloads,
-    takes_claims,
 )
 from knarr.undo.objects import Key
-from knarr.undo.plan import Note
 from knarr.undo.reading import read_current
 
 _CLAIMS: Final = kinds.PERSISTENT_VOLUME_CLAIMS
@@ -48,22 +46,21 @@ async def list_by_key(client: HttpClient, resource: Resource, namespace: str, se
     return {Key.of(resource, namespace_of(each), name_of(each)): identity | each async for each in found}
 
 
-async def read_surroundings(client: HttpClient, facts: Facts) -> list[Note]:
-    """Read the claims, limits and erasures. Returns what the user may not check. Raises ApiError and UndoFailed."""
+async def read_surroundings(client: HttpClient, facts: Facts) -> None:
+    """Read the claims, limits and erasures. Raises ApiError and UndoFailed."""
     reader = _Reader(client, facts)
     effects = facts.effects()
     await reader.read_erasures(effects)
     await reader.read_limits(effects)
-    unchecked = await reader.read_claims(effects)
+    await reader.read_claims(effects)
     await reader.read_volumes(facts.effects())
-    return unchecked
 
 
 class _Reader:
     def __init__(self, client: HttpClient, facts: Facts) -> None:
         self._client = client
         self._facts = facts
-        self._lists: dict[tuple[Resource, str], bool] = {}
+        self._lists: set[tuple[Resource, str]] = set()
 
     async def _changes(self, **filters: Unpack[Filters]) -> list[Change]:
         """The changes since the entry began, without those that the user may not read."""
@@ -76,24 +73,25 @@ class _Reader:
 
     async def _read_kind(
         self, resource: Resource, namespace: str, include: Literal["lasting", "all"] = "lasting"
-    ) -> bool:
-        """Add the objects of a kind and their changes. Returns False if the user may not list them."""
+    ) -> None:
+        """Add the objects of a kind and their changes."""
         if (resource, namespace) in self._lists:
-            return self._lists[resource, namespace]
+            return
+        self._lists.add((resource, namespace))
         facts = self._facts
         try:
             found = await list_by_key(self._client, resource, namespace)
-        except Forbidden, NotFound:
-            self._lists[resource, namespace] = False
-            return False
+        except NotFound:
+            return
+        except Forbidden as error:
+            facts.failed_lists.append(FailedList(resource, namespace, error.message, is_forbidden=True))
+            return
         place = namespace or None
         changes = await self._changes(group=resource.group, resource=resource.plural, namespace=place, include=include)
         facts.add_changes(changes)
         for key in (*found, *known_keys(facts, resource)):
             if namespace in ("", key.namespace):
                 facts.live.setdefault(key, found.get(key))
-        self._lists[resource, namespace] = True
-        return True
 
     async def read_erasures(self, effects: Sequence[Effect]) -> None:
         """Read the erasures that concern these effects.
@@ -155,17 +153,13 @@ class _Reader:
             changes = await self._changes(group=key.group, resource=key.plural, namespace=key.namespace, name=key.name)
             self._facts.add_changes(changes)
 
-    async def read_claims(self, effects: Sequence[Effect]) -> list[Note]:
+    async def read_claims(self, effects: Sequence[Effect]) -> None:
         """For each object that may start pods on a claim, read the claims and workloads in the object's namespace."""
         facts = self._facts
         users = list(filter(may_need_data, effects))
-        unchecked = []
         for effect in users:
             # Include controllers' writes: their creations show which claim had a given name at the time of the entry.
-            is_read = await self._read_kind(_CLAIMS, effect.key.namespace, include="all")
-            if not is_read and takes_claims(effect):
-                text = f"you may not list claims, so it is not known whether {effect.key} finds its data"
-                unchecked.append(Note(text, "ask an administrator to run this undo again", effect.key))
+            await self._read_kind(_CLAIMS, effect.key.namespace, include="all")
         doomed = {key.namespace for key in known_keys(facts, _CLAIMS) if is_terminating(facts.live.get(key))}
         operated = {each.key.namespace for each in users if may_have_operator(each)}
         for namespace in sorted(operated | (doomed if users else set())):
@@ -176,7 +170,6 @@ class _Reader:
         for key in (key for owned in operated_workloads(facts, users).values() for key in owned):
             place: Filters = {"group": key.group, "resource": key.plural, "namespace": key.namespace, "name": key.name}
             facts.add_changes(await self._changes(**place | {"include": "all"}))
-        return unchecked
 
     async def read_volumes(self, effects: Sequence[Effect]) -> None:
         facts = self._facts

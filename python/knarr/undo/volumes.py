@@ -229,7 +229,7 @@ def plan_rescue(facts: Facts, plan: UndoPlan) -> None:
 def data_loss(facts: Facts, claim: Key, edited: dict[str, Object]) -> Note | None:
     """What happens to a claim's data if the undo deletes the claim. edited: volumes as the undo leaves them."""
     if facts.volumes is None:
-        return Note(f"this deletes {claim}, and probably its data", key=claim)
+        return Note(f"this deletes {claim}, and probably its data", key=claim, is_uncertain=True)
     bound = (each for each in facts.volumes.values() if at(each, "status", "phase") != "Released")
     volume = next((each for each in bound if claim_key(each) == claim), None)
     if volume is None:
@@ -256,7 +256,7 @@ def _loss_note(facts: Facts, what: str, key: Key, volume: Object) -> Note:
         text = f"{what} and its data, which stays in the bin for a limited time"
     else:
         text = f"{what} and its data FOR GOOD"
-    return Note(text, key=key)
+    return Note(text, key=key, is_uncertain=problem is not None and problem.cause == "unknown")
 
 
 def former_data_hint(facts: Facts, claim: Key, former: Object) -> str:

@@ -105,7 +105,7 @@ def test_undo_brings_a_deleted_namespace_back_with_its_data(real: HostCluster, t
     running_pod(real, "undone", "db-0")
     assert eventually(lambda: real.kubectl("exec", "-n", "undone", "db-0", "--", "cat", "/data/visits").out) == "42\n"
     assert real.json("get", "secret", "db", "-n", "undone")["data"] == {"password": "c2VzYW1l"}
-    assert "Nothing is left to do." in undo()
+    assert "Nothing is left to do." in undo(said.split()[1].removesuffix(":"))
     assert f"DATA: this deletes PersistentVolumeClaim {claim}" in undo(said.split()[-1])
 
 

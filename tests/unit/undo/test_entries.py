@@ -119,7 +119,7 @@ def test_an_upgrade_with_pauses_is_undone_whole_and_can_be_redone(
     helm.upgrade(2, "bad")
     plan = client.undo()
     assert (state(client), plan.warnings, plan.missing) == (["good", "deployed"], [], [])
-    assert not client.undo().steps
+    assert not client.undo(plan.entry).steps
     client.undo(plan.undo_entry)
     assert state(client) == ["bad", "superseded", "deployed"]
 

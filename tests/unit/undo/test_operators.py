@@ -214,7 +214,7 @@ def test_a_namespace_brings_back_the_status_from_before_its_deletion(client: Syn
 
 
 def test_a_status_without_a_subresource_is_content(cluster: Cluster, client: SyncClient) -> None:
-    with user(cluster, client, "ann", "databases", "records") as ann:
+    with user(cluster, client, "ann", "databases", "records", "persistentvolumeclaims") as ann:
         disk = ann.create(new("example.com/v1/Database", "a", status={"id": "first"}))
         ann.patch(disk, {"status": {"id": "second"}})
         assert 'status.id: "second" -> "first"' in str(ann.undo())
@@ -227,7 +227,7 @@ def test_without_the_right_an_object_stays_deleted_unless_it_is_named(cluster: C
     owner = finished(client, "a")
     client.create(new("v1/ConfigMap", "data", owner))
     client.create(new("apps/v1/Deployment", "server", owner, spec=DEPLOYMENT_SPEC))
-    with user(cluster, client, "ann", "records", "configmaps", "deployments") as ann:
+    with user(cluster, client, "ann", "records", "configmaps", "deployments", "persistentvolumeclaims") as ann:
         ann.delete(owner)
         plan = ann.undo()
         assert "you may not update records.example.com/status" in plan.missing[0].text

@@ -21,6 +21,8 @@ from knarr.client.errors import ConnectionFailed, InputError, NotFound
 from knarr.client.history import HISTORY_PATH
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
+from knarr.client.resources import CONFIG_MAPS
+from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
 from knarr.conventions import volume_tasks
 from knarr.sdk.sync import SyncClient
@@ -134,12 +136,12 @@ def test_a_namespace_comes_back_although_the_undo_is_interrupted(client: SyncCli
     failures = []
     for _ in KINDS:
         try:
-            client.undo()
+            plan = client.undo()
             break
         except UndoFailed as error:
             failures.append(error.message)
     assert len(failures) > 3 and all("the cable was pulled" in each for each in failures), failures
-    assert state(client) == former and not client.undo().steps
+    assert state(client) == former and not client.undo(plan.entry).steps
     assert client.get("serviceaccount/default").automountServiceAccountToken is False
     new_uid = client.get("Database", client.namespace).metadata.uid
     assert new_uid != owner.metadata.uid
@@ -234,10 +236,12 @@ def test_a_volume_task_is_the_last_entry_only_if_it_changes_data(client, operati
     client.create(config_map("flags", a="b"))
     entry = last_entry(client)
     for _ in range(3):
-        task = client.create(volume_tasks.new_task({"operation": operation}), namespace=volume_tasks.NAMESPACE)
-        client.delete(task)
+        with one_command("knarr volume"):
+            new_task = volume_tasks.new_task({"operation": operation})
+            task = finish(client.http._http.create(CONFIG_MAPS, new_task, volume_tasks.NAMESPACE))
+            finish(client.http._http.delete(CONFIG_MAPS, task["metadata"]["name"], volume_tasks.NAMESPACE))
     chosen = client.undo(dry_run=True).entry
-    assert chosen.id == entry if is_passed_over else chosen.changes[0].name == task.metadata.name
+    assert chosen.id == entry if is_passed_over else chosen.changes[0].name == task["metadata"]["name"]
 
 
 def test_the_last_entry_is_not_guessed_across_a_gap(client: SyncClient, monkeypatch: Any) -> None:
@@ -255,7 +259,9 @@ def test_the_last_entry_is_not_guessed_across_a_gap(client: SyncClient, monkeypa
     with pytest.raises(UndoFailed, match="your last change may be missing"):
         client.undo(partial=True)
     assert client.get("configmap/flags").data == {"a": "b"}
-    assert client.undo(entry).is_done
+    with pytest.raises(UndoFailed, match="not checked: whether somebody else has changed"):
+        client.undo(entry)
+    assert client.undo(entry, accept_unchecked=True).is_done
 
 
 def test_a_service_whose_address_and_port_are_taken_gets_others(client: SyncClient) -> None:
@@ -331,7 +337,7 @@ def test_the_command_shows_the_plan_and_writes_only_when_told(cluster: Cluster, 
 
     document = json.loads(run("cm/a", "-n", client.namespace, "--yes", "-o", "json").stdout)
     assert document["done"] and document["steps"][0]["fields"] == [{"path": "data.mode", "old": "2", "new": "1"}]
-    assert f"Nothing is left to do. To take the undo back: knarr undo {document['undoEntry']}" in run("--yes").stdout
+    assert "Nothing is left to do." in run(document["entry"]["id"], "--yes").stdout
     listed = (
         CliRunner().invoke(history.command, ["--kubeconfig", str(cluster.kubeconfig), document["undoEntry"]]).stdout
     )
@@ -340,9 +346,9 @@ def test_the_command_shows_the_plan_and_writes_only_when_told(cluster: Cluster, 
     assert client.get("configmap/a").data.mode == "2"
 
 
-def test_an_undo_of_one_object_with_an_odd_name_can_be_repeated(client: SyncClient) -> None:
+def test_after_the_undo_of_one_object_with_an_odd_name_the_rest_is_next(client: SyncClient) -> None:
     odd, other = ({"apiVersion": f"{RBAC}/v1", "kind": "Role", "metadata": {"name": each}} for each in ("é ;", "NAME"))
     client.apply([odd, other])
     client.undo(last_entry(client), target=odd)
-    assert not client.undo().steps
     assert [each.metadata.name for each in client.list("roles")] == ["NAME"]
+    assert [each.key.name for each in client.undo().steps] == ["NAME"]

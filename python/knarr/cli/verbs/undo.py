@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 @click.option("-n", "--namespace", metavar="NAME", help="The namespace of KIND/NAME, or of your last entry.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be done.")
 @click.option("--partial", is_flag=True, help="Leave out the objects that are refused, and undo the others.")
+@click.option("--accept", type=click.Choice(["unchecked"]), help="Go on even if a check cannot read what it needs.")
 @click.option("--timeout", metavar="DURATION", default="10m", show_default=True, help="The limit of each wait.")
 @click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
@@ -32,15 +33,17 @@ def command(
     namespace: str | None,
     dry_run: bool,
     partial: bool,
+    accept: str | None,
     timeout: str,
     output: str,
     yes: bool,
 ) -> None:
     """Take back an edit, an apply or a deletion.
 
-    ID is an entry of `knarr history`, by default your own last one. KIND/NAME limits the undo to one object. It shows
-    what it will do, and asks. If a later change is in the way, it changes nothing. A deleted namespace comes back with
-    its objects and the data of its volumes. The exit code is 0 only if everything is undone."""
+    ID is an entry of `knarr history`, by default that of your last command. After a complete undo, the default is the
+    next step back. KIND/NAME limits the undo to one object. It shows what it will do, and asks. If a later change is in
+    the way, it changes nothing. A deleted namespace comes back with its objects and the data of its volumes. The exit
+    code is 0 only if everything is undone."""
     from knarr.cli.client_setup import use_utf8_output
     from knarr.client.errors import ApiError, InputError
     from knarr.client.history import permission_hint
@@ -68,6 +71,8 @@ def command(
             namespace=namespace or "",
             is_dry_run=dry_run,
             is_partial=partial,
+            accepts_unchecked=bool(accept),
+            is_command_line=True,
             seconds=seconds,
             confirm=screen.confirm,
             is_confirmed=yes,
@@ -86,7 +91,8 @@ def command(
         is_avoidable = not any(each.is_firm for each in plan.refusals) and plan.steps
         raise Refusal("nothing was changed", "--partial undoes what is not refused" if is_avoidable else "")
     if plan.missing:
-        raise Refusal(f"the entry {plan.entry.id} {'cannot be' if dry_run else 'is not'} undone completely")
+        hint = "" if plan.steps or entry else "to go further back, name an earlier entry of `knarr history`"
+        raise Refusal(f"the entry {plan.entry.id} {'cannot be' if dry_run else 'is not'} undone completely", hint)
 
 
 def _split_arguments(arguments: tuple[str, ...]) -> tuple[str, str]:
