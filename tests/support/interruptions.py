@@ -58,7 +58,8 @@ def _is_write(verb="GET", path="", body=None, *, result):
     if verb not in ("POST", "PUT", "PATCH", "DELETE") or any(each in path for each in ("dryRun", "reviews", "/knarr/")):
         return False
     if "/leases" in path:
-        return verb != "DELETE" and threading.current_thread().name != "release-lease"
+        is_last = verb == "DELETE" or not at(body, "spec", "holderIdentity")  # Only the report is still to come.
+        return not is_last and threading.current_thread().name != "release-lease"
     sent, stored = (
         at(each, "metadata", "resourceVersion") if isinstance(each, dict) else "" for each in (body, result)
     )

@@ -1,6 +1,7 @@
 """A release as one transaction: prepare, switch, verify, or roll it all back. docs/guides/releases.md is the manual.
 
-    prepare   claim the objects (records.py); then in parallel: plan, pull images, check ports, try the entrances
+    begin     claim the objects (records.py), and take up an interrupted release (earlier_runs.py)
+    prepare   in parallel: plan, pull images, check ports, try the entrances
     switch    the caller's steps (change.py): workloads behind their gates, then routes, then removals
     verify    try the entrances again, and watch for crashes
     failure   undo the release's single history entry, unless data may have changed (going_back.py)

@@ -114,7 +114,7 @@ class Release:
         self._was_interrupted = left.stage != "failed"
         if changes == [] or edits:
             # The entry cannot be taken back as a whole, so a new one begins. Owed restarts and Jobs are still due.
-            is_owing = left.stage == "switching" and entry not in map(undone_entry, edits)
+            is_owing = self._was_interrupted and entry not in map(undone_entry, edits)
             return replace(fresh, notes=left.notes) if is_owing else fresh
         self._changes = changes or ()
         if left.user == fresh.user:

@@ -92,8 +92,9 @@ class EarlierRuns:
         note = self.notes.get(_key(ref), Note())
         if note.is_carried_out(live):
             return frozenset([*note.done, *note.planned])
-        is_between_versions = live is None and Effect.RECREATED in note.planned
-        return frozenset([*note.done, Effect.DELETED] if is_between_versions else note.done)
+        if live is None and Effect.RECREATED in note.planned:
+            return frozenset([*note.done, Effect.DELETED])
+        return frozenset([*note.done, Effect.RELOAD_DUE] if Effect.RELOADED in note.planned else note.done)
 
     def mark(self, write: Write) -> Write:
         return write._replace(done=self.done(ref_of_write(write), write.before))
@@ -140,13 +141,15 @@ class EarlierRuns:
         for write in (each for each in writes if each.after):
             ref = ref_of_write(write)
             key = _key(ref)
-            last = notes.pop(key, Note())
+            notes.pop(key, None)
             planned = _planned_effects(write)
-            if ref in reloading or (Effect.RELOADED in last.planned and not last.is_carried_out(write.before)):
+            if ref in reloading or Effect.RELOAD_DUE in write.done:
                 planned.append(Effect.RELOADED)
             if planned or write.done:
                 version = _version_of(write.before, planned) if write.before else ""
-                notes[key] = Note(version, self.requests.get(key, ""), planned, sorted(write.done))
+                notes[key] = Note(
+                    version, self.requests.get(key, ""), planned, sorted(write.done - {Effect.RELOAD_DUE})
+                )
         return notes
 
 

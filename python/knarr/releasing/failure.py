@@ -384,7 +384,7 @@ class Failure:
         probes = self._probes(items) or Probes(self._http, [])
         stale_addresses = StaleAddresses(self._http, self._change, self._options, switching, probes)
         try:
-            switching.await_restarts(reloaded)
+            switching.await_restarts(reloaded if way_back.is_undone else {})
             switching.wait_for(awaited - followers)
             with one_command(self._change.command + going_back.RESTART_SUFFIX, is_separate=True):
                 stale_addresses.begin(switched, record.restart_time)

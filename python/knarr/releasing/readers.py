@@ -9,13 +9,22 @@ from collections.abc import Sequence
 
 from knarr.client.http import HttpClient
 from knarr.client.workload_resources import workload_resources
+from knarr.conventions.config_sources import Source, content_digest, find_uses
 from knarr.conventions.pod_needs import pod_needs
 from knarr.conventions.rollouts import RESTART_ON_CHANGE, is_on
 from knarr.conventions.workload_kinds import ROLLOUT_KINDS
 from knarr.kits.objects import annotations_of, name_of
 from knarr.planning.writes import Write
 from knarr.releasing.survey import list_all
-from knarr.releasing.writes import has_new_data, has_new_template, has_rollouts, is_new, pod_spec_of, ref_of_write
+from knarr.releasing.writes import (
+    Effect,
+    has_new_data,
+    has_new_template,
+    has_rollouts,
+    is_new,
+    pod_spec_of,
+    ref_of_write,
+)
 
 
 def other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]:
@@ -47,11 +56,32 @@ def unlisted_readers(http: HttpClient, writes: Sequence[Write]) -> list[str]:
 def readers(writes: Sequence[Write], *, are_restarted: bool) -> list[Write]:
     """The workloads that read a changed ConfigMap or Secret, but get no new pods from the release itself.
 
-    are_restarted: True selects the readers that a controller restarts, and False the others.
+    are_restarted: True selects the readers that knarr restarts, and False those that keep running with the old values.
+    A reader that asks for restarts, but uses none of the changed values, is in neither group.
     """
     changed = _changed_configuration(writes)
     found = (each for each in writes if not is_new(each) and not has_new_template(each) and _reads(each, changed))
-    return [each for each in found if is_on(annotations_of(each.after), RESTART_ON_CHANGE) == are_restarted]
+    return [each for each in found if _will_restart(each, writes) is are_restarted]
+
+
+def _will_restart(reader: Write, writes: Sequence[Write]) -> bool | None:
+    """Whether knarr's controller restarts a reader. None if there is no need to."""
+    assert reader.after is not None
+    # The controller does not know the earlier values of a workload that has only just asked for restarts.
+    has_asked = all(is_on(annotations_of(each), RESTART_ON_CHANGE) for each in (reader.before, reader.after))
+    if not has_asked or reader.after["spec"].get("paused"):
+        return False
+    uses = find_uses(pod_spec_of(reader.after))
+    digests = [
+        (content_digest(use, each.before), content_digest(use, each.after))
+        for each in writes
+        if each.namespace == reader.namespace and has_new_data(each)
+        if (use := uses.get(Source(each.resource.kind, each.name)))
+    ]
+    if not all(new for _, new in digests):  # A key is missing, so a new pod could not start.
+        return False
+    is_noted = not reader.done.isdisjoint([Effect.RELOAD_DUE, Effect.RELOADED])
+    return is_noted or any(old and old != new for old, new in digests) or None
 
 
 def _changed_configuration(writes: Sequence[Write]) -> set[tuple[str, str, str]]:

@@ -47,3 +47,8 @@ def is_silent(http: HttpClient, node: str) -> bool:
         return bool(condition(finish(http.get(NODES, node)), "Ready", "Unknown"))
     except Forbidden, NotFound:
         return False
+
+
+def is_knarr(http: HttpClient) -> bool:
+    """Whether the cluster is knarr's, so that what knarr's own controllers do can come at all. Raises ApiError."""
+    return "knarr" in finish(http.call("GET", "/version"))["gitVersion"]

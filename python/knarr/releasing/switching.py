@@ -33,7 +33,7 @@ from knarr.kits.objects import (
 from knarr.releasing.change import Options
 from knarr.releasing.errors import Fault
 from knarr.releasing.rollouts import Rollout, container_statuses, read_deleted_job, read_rollout
-from knarr.releasing.stalls import creation_failure, is_silent, lasting_fault
+from knarr.releasing.stalls import creation_failure, is_knarr, is_silent, lasting_fault
 from knarr.releasing.symptoms import RESTARTS_MAX, symptoms, waits_for_volume
 from knarr.releasing.writes import deletes_itself, runs_now, template_digest
 from knarr.undo.stuck_pods import delete_stuck_pods
@@ -42,9 +42,6 @@ POLL_SECONDS: Final = 0.2
 OTHER_ANSWER: Final = "if it is meant to answer differently now, use --accept entrance"
 #: If no container of a new pod has started for this long, `why` decides whether the start has failed or is only slow.
 _STALL_SECONDS: Final = 15.0
-#: How long to wait for the restart of a workload whose configuration has changed. On knarr, the restart begins after
-#: about seven seconds. Kubernetes has no such restart.
-_RESTART_SECONDS: Final = 20.0
 
 
 class Switching:
@@ -123,19 +120,25 @@ class Switching:
                     raise self._timeout(unfinished[0])
             self.sleep(POLL_SECONDS)
 
-    def await_restarts(self, digests: Mapping[ObjectRef, str]) -> None:
+    def await_restarts(self, digests: Mapping[ObjectRef, str]) -> list[ObjectRef]:
         """Wait until a controller has restarted these workloads for their new configuration.
 
         digests: of their templates before the restart.
+        Returns the workloads that were not restarted in time. Kubernetes restarts none.
         """
-        end = time.monotonic() + _RESTART_SECONDS
-        for ref, digest in digests.items():
-            while time.monotonic() < end and (rollout := self.retry_read(partial(read_rollout, self._http, ref))):
-                if template_digest(rollout.workload) != digest:
+        waiting = set(digests)
+        is_expected = bool(waiting) and self.retry_read(partial(is_knarr, self._http))
+        while is_expected and waiting and self.seconds_left > 0:
+            self.sleep(POLL_SECONDS)
+            for ref in sorted(waiting):
+                rollout = self.retry_read(partial(read_rollout, self._http, ref))
+                if rollout and template_digest(rollout.workload) != digests[ref]:
                     self.follow(ref)
-                    break
-                self.sleep(POLL_SECONDS)
+                    waiting.remove(ref)
+                elif rollout is None or not (rollout.new_pods or rollout.old_pods):  # No pod has the old values.
+                    waiting.remove(ref)
         self.wait_for(self.followed.intersection(digests))
+        return sorted(waiting)
 
     def follow(self, ref: ObjectRef) -> None:
         """Start following a workload whose pod template has changed."""

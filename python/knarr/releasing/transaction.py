@@ -116,6 +116,7 @@ class _Transaction:
         )
         self._switching.on_namespace = self._turn.save
         self._earlier = EarlierRuns()
+        self._unrestarted: list[ObjectRef] = []
         self._writes: Sequence[Write] = ()
         self._unchecked: list[str] = []
 
@@ -279,7 +280,7 @@ class _Transaction:
         jobs = (each for each in self._writes if each.after and each.resource == resources.JOBS)
         unawaited = {ref_of_write(each) for each in jobs if each.after and not self._change.must_complete(each.after)}
         switching.wait_for(switching.followed - unawaited)
-        switching.await_restarts(dict(self._awaited_restarts()))
+        self._unrestarted = switching.await_restarts(dict(self._awaited_restarts()))
         started = [each for each in self._writes if str(ref_of_write(each)) in self._turn.record.started]
         replaced = [each.after for each in started if existed(each) and each.after]
         verifier.stale_addresses.begin(replaced, self._turn.record.restart_time, fresh=map(ref_of_write, started))
@@ -304,7 +305,7 @@ class _Transaction:
         for write in readers(self._writes, are_restarted=True):
             ref = ref_of_write(write)
             if write.before and str(ref) in self._turn.record.working:
-                is_restarted = Effect.RELOADED in write.done and ref not in still_due
+                is_restarted = Effect.RELOAD_DUE not in write.done and ref not in still_due
                 yield ref, "" if is_restarted else template_digest(write.before)
 
     def _workloads_to_watch(self, present: dict[ObjectRef, Rollout]) -> list[Object]:
@@ -323,7 +324,7 @@ class _Transaction:
             if rollout.waits_for_user and str(ref) in self._turn.record.started:
                 question = f"whether the new version of {title(ref)} works: it starts only after a further command"
                 yield unknown("not-judged", ref, question)
-        for ref in map(ref_of_write, readers(self._writes, are_restarted=False)):
+        for ref in (*map(ref_of_write, readers(self._writes, are_restarted=False)), *self._unrestarted):
             yield unknown("ungated", ref, f"whether {title(ref)} can start with the new configuration")
         for ref in (ref_of_write(x) for x in self._writes if x.after and is_changed(x) and is_for_operator(x)):
             yield unknown("operator", ref, f"what an operator does with {title(ref)}")

@@ -39,6 +39,7 @@ class Effect(StrEnum):
     RUNS = "runs"  # The runs of a CronJob do something else.
     REPLICAS = "replicas"
     DATA = "data"  # of a ConfigMap or Secret
+    RELOAD_DUE = "reload-due"  # A controller is about to restart it for its new configuration.
     RELOADED = "reloaded"  # A controller has restarted it for its new configuration.
 
 

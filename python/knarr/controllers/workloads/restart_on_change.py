@@ -28,7 +28,6 @@ from knarr.controllers.runtime.wakes import Itself, ItsNamespace, NamedByField
 from knarr.controllers.workloads._restart import record as records
 from knarr.controllers.workloads._restart.reading import ConfigMap, Secret, Tracked, outdated_sources, read_sources
 from knarr.controllers.workloads._restart.record import Record, StoredRecord
-from knarr.controllers.workloads._restart.sources import Source, find_uses
 from knarr.controllers.workloads._restart.workload import (
     has_observed,
     has_updated_pods,
@@ -38,6 +37,7 @@ from knarr.controllers.workloads._restart.workload import (
     template_digest,
     template_of,
 )
+from knarr.conventions.config_sources import Source, find_uses
 from knarr.conventions.rollouts import INVALID_VALUE, RESTART_MANAGER, RESTART_ON_CHANGE, RESTARTED, is_invalid
 from knarr.kits.text.timestamps import format_time
 

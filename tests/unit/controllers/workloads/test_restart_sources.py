@@ -1,7 +1,7 @@
 """Goal: exactly the keys that a pod template uses count as its configuration. Method: a table of uses and changes."""
 
 import pytest
-from knarr.controllers.workloads._restart.sources import Source, content_digest, find_uses
+from knarr.conventions.config_sources import Source, content_digest, find_uses
 
 DATA = {"data": {"a": "1", "b": "1"}, "binaryData": {"c": "MQ=="}}
 ITEMS = [{"key": "a", "path": "one/a.conf"}, {"key": "b", "path": "two"}]

@@ -13,7 +13,7 @@ from urllib.parse import quote
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.resources import CONFIG_MAPS, SECRETS
 from knarr.controllers.runtime.declare import ObjectRow, Question, Views
-from knarr.controllers.workloads._restart.sources import Source, Use, content_digest
+from knarr.conventions.config_sources import Source, Use, content_digest
 
 _READS_MAX: Final = 16  # the most reads per reconcile, because each response may have a megabyte
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
-from knarr.client.protocol import Object
+from knarr.kits.objects import Object
 
 _PREFIXES: Final = {"ConfigMap": "configMap", "Secret": "secret"}
 
