@@ -5,14 +5,17 @@ What the cluster retries, such as a failed pull or a crashing init container, ca
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
 from knarr.conventions.loaded_images import COPY_FAILED
 from knarr.kits.objects import at, condition, has_ended, is_outdated, is_terminating, reason_and_message
 
-#: The waiting reasons that last until somebody changes the pod or loads its image.
-_FINAL_REASONS: Final = ("InvalidImageName", "ErrImageNeverPull", COPY_FAILED)
+#: The reasons and messages of a container whose image neither a node nor its registry has.
+_NO_IMAGE: Final = re.compile(
+    rf"ErrImageNeverPull|{COPY_FAILED}|(ErrImagePull|ImagePullBackOff): .*(: not found|manifest unknown)"
+)
 _STATUS_LISTS: Final = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
 
 
@@ -58,17 +61,21 @@ def has_exited(pod: Mapping[str, Any], container: str) -> bool:
     return any(at(status, state, "terminated") is not None for state in ("state", "lastState"))
 
 
-def why_cannot_start(pod: Mapping[str, Any], container: str) -> str:
-    """Why a container will never start; "" if it may, or if it has started already."""
+def why_cannot_start(pod: Mapping[str, Any], container: str, *, is_new: bool = False) -> str:
+    """Why a container will never start; "" if it may, or if it has started already.
+
+    is_new: the caller has just created the container, so a missing image counts too. For an older one, somebody may
+    have loaded or pushed the image since the node's last attempt.
+    """
     status = container_status(pod, container)
     if at(status, "state", "running") is not None or has_exited(pod, container):
         return ""
     is_ephemeral = any(each["name"] == container for each in at(pod, "spec", "ephemeralContainers") or ())
     init_statuses = [] if is_ephemeral else at(pod, "status", "initContainerStatuses") or []
-    for each in (status, *init_statuses):
-        if at(each, "state", "waiting", "reason") in _FINAL_REASONS:
-            where = "" if each is status else f"init container {each['name']}: "
-            return where + reason_and_message(each["state"]["waiting"])
+    for each in () if is_outdated(pod) else (status, *init_statuses):  # A changed pod may have another image.
+        waiting = reason_and_message(at(each, "state", "waiting") or {})
+        if waiting.startswith("InvalidImageName") or (is_new and _NO_IMAGE.match(waiting)):
+            return waiting if each is status else f"init container {each['name']}: {waiting}"
     if not has_ended(pod):
         return "the pod is being deleted" if is_terminating(pod) else ""
     for each in init_statuses:

@@ -143,13 +143,13 @@ async def _why_no_backend(http: HttpClient, service: Object) -> str:
     """Why a Service will not get a pod: it selects some workloads, and none of them will get one."""
     selector = service["spec"]["selector"]
     reasons = []
-    for resource in workload_resources(("Deployment", "StatefulSet", "DaemonSet", "Job")):
+    for resource in workload_resources(SELECTOR_KINDS):
         try:
             listed = await http.list(resource, service["metadata"]["namespace"])
         except ApiError:  # Without this knowledge a pod may still come, so the caller goes on waiting.
             return ""
         for workload in listed["items"]:
-            if selector.items() <= labels_of(workload["spec"]["template"]).items():
+            if selector.items() <= labels_of(workload["spec"].get("template")).items():
                 if not (why := why_no_pod_comes({**workload, "kind": resource.kind})):
                     return ""
                 reasons.append(f"selects {resource.kind} {workload['metadata']['name']}, which {why}")

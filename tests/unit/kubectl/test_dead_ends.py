@@ -106,8 +106,6 @@ def test_run_removes_a_pod_that_cannot_start(cluster, error_of):
         ("Pending", {"running": {}}, ""),
         ("Pending", {"waiting": {"reason": "ImagePullBackOff"}}, ""),
         ("Pending", {"terminated": {"exitCode": 3}}, ""),
-        ("Pending", {"waiting": {"reason": "ImageCopyPending"}}, ""),
-        ("Pending", {"waiting": {"reason": "ErrImageNeverPull"}}, "init container first: ErrImageNeverPull"),
         ("Pending", INVALID, "init container first: InvalidImageName: not a name"),
         ("Failed", {"terminated": {"exitCode": 3}}, "init container first exited with code 3"),
     ],
@@ -115,3 +113,25 @@ def test_run_removes_a_pod_that_cannot_start(cluster, error_of):
 def test_an_init_container_is_a_dead_end_only_if_no_retry_can_help(phase, init_state, why):
     status = {"phase": phase, "initContainerStatuses": [status_of("first", init_state)]}
     assert why_cannot_start({"metadata": {}, "spec": POD_SPEC, "status": status}, "c") == why
+
+
+@pytest.mark.parametrize(
+    ("reason", "message", "is_missing"),
+    [
+        ("ErrImageNeverPull", "", True),
+        ("ErrImageCopy", "", True),
+        ("ErrImagePull", "example.com/a:1: not found", True),
+        ("ImagePullBackOff", "connection refused", False),
+        ("ImageCopyPending", "", False),
+    ],
+)
+def test_a_missing_image_is_a_dead_end_only_for_a_new_container(reason, message, is_missing):
+    status = {"containerStatuses": [status_of("c", {"waiting": {"reason": reason, "message": message}})]}
+    pod = {"metadata": {}, "spec": POD_SPEC, "status": status}
+    assert bool(why_cannot_start(pod, "c", is_new=True)) == is_missing
+    assert not why_cannot_start(pod, "c")
+
+
+def test_an_invalid_name_does_not_count_after_the_pod_has_changed():
+    status = {"observedGeneration": 1, "containerStatuses": [status_of("c", INVALID)]}
+    assert not why_cannot_start({"metadata": {"generation": 2}, "spec": POD_SPEC, "status": status}, "c")

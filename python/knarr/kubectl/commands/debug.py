@@ -220,7 +220,7 @@ def _wait_for_container(session: Session, place: Place, container: str) -> None:
             raise NotFound(404, "NotFound", f'pods "{place.name}" not found')
         if _has_started(session, pod, container, reported):
             return
-        check_can_start(pod, container)
+        check_can_start(pod, container, is_new=True)
 
 
 def _has_started(session: Session, pod: Object, container: str, reported: set[str]) -> bool:

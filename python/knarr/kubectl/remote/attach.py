@@ -47,11 +47,11 @@ def _attach_and_wait(session: Session, place: Place) -> None:
 def _can_attach(pod: Object) -> bool:
     """Whether the pod is ready, or it or its container has already ended. Raises CommandError if it cannot start."""
     container = default_container(pod, None)
-    check_can_start(pod, container)
+    check_can_start(pod, container, is_new=True)
     if has_ended(pod) or has_exited(pod, container):
         return True
     for other in pod["spec"]["containers"]:  # Without these, the pod will not become ready.
-        check_can_start(pod, other["name"])
+        check_can_start(pod, other["name"], is_new=True)
     return pod["status"].get("phase") == "Running" and is_ready(pod)
 
 

@@ -41,9 +41,9 @@ def container_to_use(pod: Object, name: str, notify: Callable[[str], None] | Non
     return choose_container(pod, name, notify)
 
 
-def check_can_start(pod: Object, container: str) -> None:
-    """Raises CommandError if a container has not started, and never will."""
-    if why := why_cannot_start(pod, container):
+def check_can_start(pod: Object, container: str, *, is_new: bool = False) -> None:
+    """Raises CommandError if a container has not started, and never will. See `why_cannot_start`."""
+    if why := why_cannot_start(pod, container, is_new=is_new):
         raise CommandError(f"container {container} of pod {pod['metadata']['name']} cannot start: {why}")
 
 
