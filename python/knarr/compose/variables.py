@@ -25,12 +25,23 @@ def encode(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
+class _Written:
+    """A value as the Compose file has it. Whole words are looked up, which spares most searches of the text."""
+
+    def __init__(self, value: Any) -> None:
+        self._json = json.dumps(value)
+        self._words = set(value.split() if isinstance(value, str) else map(str, value))
+
+    def __contains__(self, text: str) -> bool:
+        return text in self._words or json.dumps(text)[1:-1] in self._json
+
+
 class Variables:
     def __init__(self, service: Service) -> None:
         self._service = service
         self._public: dict[str, str] = {}
         self._private: dict[str, str] = {}
-        self._written_json: dict[str, str] = {}
+        self._written: dict[str, _Written] = {}
         written = _as_mapping(service.written("environment"))
         for name, value in service.keys.get("environment", {}).items():
             if value is None:  # Compose found no value for the variable.
@@ -45,9 +56,9 @@ class Variables:
 
     def is_public(self, key: str, text: str) -> bool:
         """Whether `text` appears literally in the Compose file, in this service's `key` (such as `command`)."""
-        if key not in self._written_json:
-            self._written_json[key] = json.dumps(self._service.written(key) or "")
-        return json.dumps(text)[1:-1] in self._written_json[key]
+        if key not in self._written:
+            self._written[key] = _Written(self._service.written(key) or "")
+        return text in self._written[key]
 
     def store_in_secret(self, name: str, text: str) -> str:
         """Put a text into the Secret, and return the name of its variable."""
