@@ -64,6 +64,7 @@ class AgentConfig(CheckedFields):
     pod_max_pids: int | None = None  # With None, only the namespace's share of process ids limits a pod.
     max_container_restart_period: int = CRASH_BACKOFF_MAX  # the longest back-off, in seconds
     pod_routing: str = "auto"  # "auto" tunnels only between subnets, and "vxlan" always does.
+    obeys_ufw: bool = True  # whether ufw's rules apply to node ports, load balancers and hostPorts
     proxy_kubeconfig: Path | None = None  # None turns off the service proxy, DNS, routes and policies.
     dns_address: str = ""  # the Service address at which this node answers DNS queries
     api_address: str = ""  # the address of the Service `kubernetes`

@@ -78,6 +78,8 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
         data_disk.refuse_absent(directory)
         k3s_settings.refuse_data_dir(directory)
     values = dict(saved)
+    if saved:  # A host that was set up without this setting may serve a site that no rule of ufw allows.
+        values.setdefault("ufw", "bypass")
     given = dual_stack.split_families(given)
     store_settings.refuse_store_change(directory, values, given)
     if "file_fields" in given:

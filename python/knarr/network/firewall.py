@@ -2,7 +2,8 @@
 
 Accepting a packet in a table of our own does not help, because a drop in any table is final. So the rules go into the
 firewall's chains, before the default deny. They follow the operator's rules, so an explicit deny still holds. On the
-host itself, pods may reach only cluster DNS and the API. Each `cluster_cidr` here has the ranges of one family.
+host itself, pods may reach only cluster DNS and the API. `ufw.py` checks the ports that lead to pods.
+Each `cluster_cidr` here has the ranges of one family.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from knarr.network.linux import ipv6
 from knarr.network.linux.links import iptables, run
 from knarr.network.nft import Nft
 from knarr.network.pod_routes import probes
+from knarr.network.ufw import UfwTable
 
 log = logging.getLogger("knarr.network")
 
@@ -92,21 +94,27 @@ def plan_commands(listed: str, desired: Matches) -> list[str]:
     return commands
 
 
-def apply(desired: Matches, cluster_cidr: str) -> None:
-    """Install the accept rules. Does nothing on a host that does not use iptables. Raises OSError."""
+def apply(desired: Matches, cluster_cidr: str, ports: UfwTable | None = None) -> None:
+    """Install the accept rules. Does nothing on a host that does not use iptables. Raises OSError, NftError."""
     family = family_of(cluster_cidr)
-    listed = iptables("-S", family=family).stdout
+    listing = iptables("-S", family=family)
+    listed = listing.stdout
+    # The check of ports comes first, so that no port is open in between. It stays if the rules cannot be read.
+    if ports and not listing.returncode:
+        ports.copy_rules(listed)
     _run_iptables_restore(plan_commands(listed, desired), family)
     if f"-N {docker.CHAIN}\n" in listed:
         docker.allow_pod_traffic(cluster_cidr)
 
 
-def repair(nft: Nft, desired: Matches, cluster_cidr: str) -> None:
+def repair(nft: Nft, desired: Matches, cluster_cidr: str, ports: UfwTable | None = None) -> None:
     """Call `apply` again. With the nftables backend, which reports changes, do so only if the table has changed."""
     if _uses_nftables():
-        nft.check_if_changed(f"{family_of(cluster_cidr).ip} filter", lambda: apply(desired, cluster_cidr))
+        nft.check_if_changed(f"{family_of(cluster_cidr).ip} filter", lambda: apply(desired, cluster_cidr, ports))
     else:
-        apply(desired, cluster_cidr)
+        apply(desired, cluster_cidr, ports)
+    if ports:
+        ports.repair()
 
 
 @cache

@@ -36,6 +36,7 @@ from knarr.network.pod_routes.masquerade import MasqueradeTable
 from knarr.network.pod_routes.node_watch import PodRoutes
 from knarr.network.pod_routes.reachability import Reachability
 from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, IPV6_GROUPS, LINK_GROUP, ROUTE_GROUP, link_index
+from knarr.network.pod_routes.vpn import is_node_on_vpn
 from knarr.network.policy.enforcer import Enforcer, NetworkError
 from knarr.network.policy.link_local import LinkLocalTable
 from knarr.network.reconcile import reconcile
@@ -44,13 +45,14 @@ from knarr.network.service_proxy.host_scanner import HostScanner
 from knarr.network.service_proxy.proxy import Proxy
 from knarr.network.service_proxy.service_routes import ServiceRoutes
 from knarr.network.services import Key
+from knarr.network.ufw import UfwTable
 from knarr.network.values import Warn
 from knarr.network.virtual.pool import VirtualConfig
 from knarr.network.watches import RecordEvent, Watch
 
 __all__ = ["LocalPod", "NetworkConfig", "NetworkError", "NodeNetwork"]
 
-IPV6_RULES_SECONDS, IPV6_POLL_SECONDS = 30.0, 0.05
+RULES_SECONDS, POLL_SECONDS = 30.0, 0.05
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -74,6 +76,16 @@ class NetworkConfig:
     virtual_addresses: VirtualConfig | None = None
     disabled: frozenset[str] = frozenset()  # the built-in parts that are off
     routed_cidrs: tuple[str, ...] = ()  # pod ranges that are not masqueraded
+    obeys_ufw: bool = True  # whether ufw's rules apply to node ports, load balancers and hostPorts
+
+
+async def _wait_until(is_ready: Callable[[], bool], problem: str) -> None:
+    """Wait for a part of the network that a new pod needs. Raises NetworkError."""
+    deadline = time.monotonic() + stretch(RULES_SECONDS)
+    while not is_ready():
+        if time.monotonic() > deadline:
+            raise NetworkError(problem)
+        await asyncio.sleep(POLL_SECONDS)
 
 
 class NodeNetwork:
@@ -151,7 +163,10 @@ class NodeNetwork:
             partial(report_fault, node_faults.FORWARDING_DROPPED),
         )
         self._route_watch = RouteWatch(lambda: [] if self._is_replaced() else self._current_pods(), report_fault)
-        self._service_routes = ServiceRoutes(client, record, own_node, lambda: self._proxy.state.families)
+        self._service_routes = ServiceRoutes(
+            client, record, own_node, lambda: self._proxy.state.families, lambda: bool(self._routes.is_on_vpn)
+        )
+        self._had_vpn_routes = False
         self._enforcer = Enforcer(
             client=client,
             record=record,
@@ -176,6 +191,7 @@ class NodeNetwork:
         self._firewall_due = Latch()
         self._masquerading_due = Latch()
         self._firewall_matches: dict[Family, firewall.Matches] = {}
+        self._ufw_tables = {family: UfwTable(tables, family, config.obeys_ufw) for family in FAMILIES}
         # One watch of Namespaces serves both the pod ranges and DNS. The ranges need one Namespace, and DNS needs all.
         self._names = self._dns if names_here else None
         selector = "" if names_here else f"metadata.name={pod_ranges.NAMESPACE}"
@@ -295,6 +311,7 @@ class NodeNetwork:
         """Wait until the policies for the pod's sandbox are enforced. new: the pod has had no container yet. Raises
         NetworkError."""
         await self._wait_for_ipv6(uid)
+        await self._wait_for_vpn_routes(uid)
         self._update_dns_clients()
         self._connections.changed.set()
         await self._enforcer.secure_pod(uid, new)
@@ -312,11 +329,26 @@ class NodeNetwork:
             return  # Another network has given the pod an address that the cluster knows nothing of.
         if ipv6.why_disabled():
             return  # IPv6 was disabled after the pod got its address, so the pod uses only IPv4.
-        deadline = time.monotonic() + stretch(IPV6_RULES_SECONDS)
-        while not self._has_ipv6_rules():
-            if time.monotonic() > deadline:
-                raise NetworkError("the node's rules for IPv6 are not loaded yet")
-            await asyncio.sleep(IPV6_POLL_SECONDS)
+        await _wait_until(self._has_ipv6_rules, "the node's rules for IPv6 are not loaded yet")
+
+    async def _wait_for_vpn_routes(self, uid: str) -> None:
+        """On a VPN, wait for the routes that keep the pod's packets off the default route. They then stay in place."""
+        if self._had_vpn_routes or self._is_replaced():
+            return
+        if not any(each.pod["metadata"]["uid"] == uid for each in self._local.pods()):
+            return
+        is_on_vpn = self._routes.is_on_vpn
+        if is_on_vpn is None:
+            is_on_vpn = await asyncio.to_thread(is_node_on_vpn, self._own_node())
+        if is_on_vpn:
+            await _wait_until(self._has_vpn_routes, "the node's routes for the VPN are not in place yet")
+            self._had_vpn_routes = True
+
+    def _has_vpn_routes(self) -> bool:
+        if not self._routes.is_on_vpn:
+            return False
+        self._service_routes.changed.set()
+        return self._dns is None or self._service_routes.covers_all_ranges()
 
     def _has_ipv6_rules(self) -> bool:
         return IPV6 in self._firewall_matches and self._proxy.has_rules(IPV6)
@@ -338,10 +370,12 @@ class NodeNetwork:
         config = self._config
         link = "" if self._is_replaced() else config.bridge
         desired = firewall.accepted_matches(cluster_cidr, link, config.dns_address, config.api_address)
+        ports = self._ufw_tables[family]
+        ports.cluster_cidr = cluster_cidr
         if self._firewall_matches.get(family, desired) != desired:
-            await asyncio.to_thread(firewall.apply, desired, cluster_cidr)
+            await asyncio.to_thread(firewall.apply, desired, cluster_cidr, ports)
         self._firewall_matches[family] = desired
-        await asyncio.to_thread(firewall.repair, self._tables, desired, cluster_cidr)
+        await asyncio.to_thread(firewall.repair, self._tables, desired, cluster_cidr, ports)
 
     async def _serve_dns(self, server: dns.ClusterDns) -> None:
         await self._proxy.synced.wait()  # Otherwise existing Services would get NXDOMAIN.

@@ -16,15 +16,16 @@ from knarr.network.pod_routes.tunnel_guard import TunnelGuardTable
 from knarr.network.policy.link_local import LinkLocalTable
 from knarr.network.policy.port_guard import PortGuardTable
 from knarr.network.policy.table import PolicyTable
+from knarr.network.ufw import UfwTable
 
 
 def remove_network() -> None:
     """Delete tables, routes and links of this network namespace. Idempotent. Raises OSError, NftError."""
     remove_virtual()
     with closing(Nft()) as nft:
-        for table in (ServiceTable, PolicyTable, PortGuardTable, DnsTable, ConnectionTable):
+        for table in (ServiceTable, PolicyTable, PortGuardTable, DnsTable, ConnectionTable, UfwTable):
             nft.remove(f"{table.family} {table.name}")
-        for name in (ServiceTable.name, PolicyTable.name, LinkLocalTable.name):
+        for name in (ServiceTable.name, PolicyTable.name, LinkLocalTable.name, UfwTable.name):
             nft.remove(f"ip6 {name}")
     firewall.remove()
     routing.remove()

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
-from ipaddress import IPv4Address, IPv4Network
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv4Network, ip_network
 from unittest.mock import Mock
 
 import pytest
@@ -15,6 +16,7 @@ from knarr.kits.system import netns
 from knarr.network.pod_routes import routing, rtnetlink
 from knarr.network.pod_routes.routes import Peer
 from knarr.network.pod_routes.routing import Router, make_tunnel
+from knarr.network.service_proxy.service_routes import add_routes, has_own_route
 
 PODS = "10.244.0.0/16"
 SHOW = "ip route; ip -4 neigh show nud permanent | sort; bridge fdb | grep dst | sort"
@@ -171,6 +173,27 @@ def test_packets_for_an_unknown_or_deleted_node_do_not_leave_the_vpn(vpn_router)
     assert "dev public" in route_to("203.0.113.1")
 
 
+@pytest.mark.parametrize("outage", ["ip link set eth0 down", "ip link delete eth0"])
+def test_packets_for_nodes_and_services_do_not_leave_a_vpn_that_is_down(vpn_router, outage):
+    shell("ip route add 100.64.0.9 dev eth0 table 52; ip rule add lookup 52; ip link add knarr-dns up type bridge")
+    mesh = {"mesh": peer("mesh", "100.64.0.9", "10.244.9.0/24")}  # It has a route of its own, as with Tailscale.
+    vpn_router.apply(mesh, ALL_PODS)
+    services = [ip_network("10.96.0.0/16"), ip_network("fd01::/112")]
+    assert not any(map(has_own_route, services))
+    add_routes(services[:1], "src", "192.0.2.1", with_fallback=True)
+    add_routes(services[1:], with_fallback=True)
+    assert all(map(has_own_route, services))
+    assert all("dev eth0" in route_to(each) for each in ("192.0.2.2", "100.64.0.9"))
+
+    shell(outage)
+    with suppress(OSError):  # A restarted router can only report that its link is gone.
+        Router("own", always_tunnel=False).apply(OWN | mesh, ALL_PODS)
+    addresses = ("192.0.2.2", "100.64.0.9", "10.244.9.7", "10.96.0.77", "fd01::77", "203.0.113.1")
+    assert [each for each in addresses if "dev public" in route_to(each)] == ["203.0.113.1"]
+    routing.remove()
+    assert shell("ip route show table all proto 107") == ""
+
+
 def test_replies_do_not_leave_the_vpn_while_a_new_tunnel_has_no_routes(vpn_router, monkeypatch):
     seen = []
 
@@ -195,7 +218,7 @@ def test_the_unreachable_route_causes_no_read_until_it_is_deleted(vpn_router, re
 @pytest.mark.parametrize("reason", ["removed", "no VPN", "another pod network"])
 def test_the_unreachable_routes_go_when_they_are_not_needed(vpn_router, reason):
     show = "ip route show table all type unreachable proto 107"
-    assert shell(show).count("\n") == 2
+    assert shell(show).count("\n") == 3
     if reason == "no VPN":
         shell("ip link set eth0 arp on")
     vpn_router.apply({}, ALL_PODS, keep_foreign=reason == "another pod network")

@@ -54,7 +54,7 @@ def guest(runtime, tmp_path_factory):
 def cluster(guest, runtime, images):
     """The guest's cluster with its workloads. kubectl runs outside, where it is fast.
     With knarr's own containerd, the master is on a VPN. With the other runtimes, it finds its address itself."""
-    guest.ok(f"ufw allow 22,{API_PORT}/tcp; ufw --force enable")
+    guest.ok(f"ufw allow 22,{API_PORT},{NODE_PORT},{HOST_PORT}/tcp; ufw --force enable")
     guest.upload(os.environ["DEB"], "/srv/knarr.deb")
     guest.upload(ROOT / "deploy", "/srv/deploy")
     guest.upload(images, "/srv/images.tar")

@@ -334,3 +334,13 @@ def test_what_is_not_meant_as_a_path_is_rejected_unless_in_use(
     field, path = key.replace("-", "_"), str(machine.file.parent / text)
     machine.start("", **{field: path})
     assert getattr(machine.start(f"{key}: {text}"), field) == path
+
+
+def test_a_new_host_obeys_ufw_and_an_upgraded_one_keeps_its_ports_open(machine: Machine) -> None:
+    config = machine.start("{}")
+    assert config.ufw == load(machine.data_dir).ufw == "obey"
+    saved = json.loads(config.paths.config.read_text())
+    del saved["ufw"]
+    config.paths.config.write_text(json.dumps(saved))
+    assert machine.start("{}").ufw == "bypass"
+    assert machine.start("ufw: obey").ufw == "obey"

@@ -395,3 +395,13 @@ async def test_a_pod_with_an_ipv6_address_waits_for_the_rules_of_that_family(hos
             await state.network.secure_pod(item["metadata"]["uid"])
         host.set_sysctl("net/ipv6/conf/all/disable_ipv6", 1)
         await state.network.secure_pod(item["metadata"]["uid"])
+
+
+@on_jumping_clock
+async def test_on_a_vpn_a_pod_waits_for_the_routes_that_reject(host, api):
+    host.links["eth0"].flags.add("NOARP")
+    host.start_pod(pod("web", "10.244.0.7")[1])
+    api.stalled.add("nodes")
+    async with started(host, api, dns_address="") as state:
+        with pytest.raises(NetworkError, match="routes for the VPN"):
+            await state.network.secure_pod(host.pods[0].pod["metadata"]["uid"])

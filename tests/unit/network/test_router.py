@@ -332,8 +332,8 @@ def test_any_of_the_clusters_ranges_will_do_but_not_this_nodes_address(host):
 def test_on_a_vpn_each_pod_range_is_unreachable_until_another_pod_network_takes_over(host):
     host.links["eth0"].flags.add("NOARP")
     router = settled_router(HERE | FAR)
-    assert host.unreachable == {CLUSTER}
+    assert host.unreachable == {CLUSTER, "192.0.2.0/24"}
     router.apply({}, f"{CLUSTER},10.9.0.0/16")
-    assert host.unreachable == {CLUSTER, "10.9.0.0/16"}
+    assert host.unreachable == {CLUSTER, "192.0.2.0/24", "10.9.0.0/16"}
     router.apply({}, CLUSTER, keep_foreign=True)
     assert host.unreachable == set()

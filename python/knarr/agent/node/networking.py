@@ -52,6 +52,7 @@ class Networking:
             cluster_servers=config.cluster_servers,
             disabled=config.disabled,
             routed_cidrs=config.routed_cidrs,
+            obeys_ufw=config.obeys_ufw,
         )
         self._network = NodeNetwork(
             settings,

@@ -25,6 +25,7 @@ from knarr.network.pod_routes.routes import VXLAN_PORT
 
 IPTABLES_SECONDS_MAX = 30
 FIREWALLD_TABLE = "inet firewalld"
+ALLOW_SITE = "ufw allow 80,443/tcp"
 
 
 def check_firewall(config: Config, _host: Host) -> Iterator[Result]:
@@ -35,16 +36,10 @@ def check_firewall(config: Config, _host: Host) -> Iterator[Result]:
         )
     yield from problems  # Yield these now, so that they are reported even if iptables fails.
     iptables = iptables_rules()
-    of_ufw = list(check_ufw(config, iptables))
+    of_ufw = [*check_ufw(config, iptables), *check_pod_ports(config, iptables)]
     yield from of_ufw
     if not problems and not of_ufw:
         yield ok("no rule is known to block the cluster")
-    # Report this as ok, because a warning would be repeated at each start, and no fix would end it.
-    if _is_ufw_denying(iptables):
-        yield ok(
-            "node ports, load balancers and hostPorts are open even if no ufw rule allows them;"
-            " to restrict them, see docs/operating/networking.md"
-        )
 
 
 def iptables_rules(family: Family = IPV4) -> str:
@@ -82,15 +77,36 @@ def _is_ufw_denying(rules: str) -> bool:
     return "-j ufw-before-input" in rules and "-P INPUT ACCEPT" not in rules
 
 
+def _ufw_accepts(rules: str) -> list[str]:
+    return re.findall(r"^-A ufw-user-input (.*)-j ACCEPT", rules, re.M)
+
+
+def _opened_ports(accepted: list[str], protocol: str) -> str:
+    return " ".join(re.findall(rf"-p {protocol} .*--dports? (\S+)", "\n".join(accepted)))
+
+
+def check_pod_ports(config: Config, rules: str) -> Iterator[Result]:
+    """Check what ufw means for the ports that lead to pods."""
+    if not _is_ufw_denying(rules):
+        return
+    opened = _opened_ports(_ufw_accepts(rules), "tcp")
+    if config.ufw == "bypass":
+        fix = f"allow the ports that you serve, as with `{ALLOW_SITE}`, and restart knarr with `--ufw obey`"
+        yield warning("node ports, load balancers and hostPorts are open even if no ufw rule allows them", fix)
+    elif not has_port(opened, 80) and not has_port(opened, 443):
+        message = "ufw blocks your site, if there is one; each load balancer, node port and hostPort needs a rule"
+        yield warning(message, ALLOW_SITE)
+
+
 def check_ufw(config: Config, rules: str) -> Iterator[Result]:
     if not _is_ufw_denying(rules):
         return
-    accepted = re.findall(r"^-A ufw-user-input (.*)-j ACCEPT", rules, re.M)
+    accepted = _ufw_accepts(rules)
     for_all_ports = " ".join(rule for rule in accepted if "--dport" not in rule)
     commands = []
     if not rules_cover_addresses(for_all_ports, config.node_ip):
         for protocol, ports in host_ports(config).items():
-            opened = " ".join(re.findall(rf"-p {protocol} .*--dports? (\S+)", "\n".join(accepted)))
+            opened = _opened_ports(accepted, protocol)
             if closed := ",".join(str(port) for port in ports if not has_port(opened, port)):
                 commands.append(f"ufw allow from {node_subnet(config)} to any port {closed} proto {protocol}")
     if commands:

@@ -80,6 +80,7 @@ def run_for_cluster(config: Config) -> None:
         provider_id=config.provider_id,
         disabled=frozenset(config.disable),
         pod_routing=config.pod_routing,
+        obeys_ufw=config.ufw == "obey",
         node_ipv6=config.ipv6_node_ip,
         routed_cidrs=tuple(config.routed_cidr),
         cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,

@@ -104,6 +104,9 @@ class Config(RecordedFields):
         choices=("auto", "vxlan"),
         scope="cluster",
     )
+    ufw: str = setting(
+        "text", None, "Whether pods' public ports obey ufw.", default="obey", choices=("obey", "bypass"), sticky=True
+    )
     routed_cidr: tuple[str, ...] = setting(
         "list",
         "CIDR",

@@ -56,6 +56,11 @@ class PodRoutes:
     def count_nodes(self) -> int:
         return len(self._names)
 
+    @property
+    def is_on_vpn(self) -> bool | None:
+        """Whether the node's address is on a VPN. None until the first routes are in place."""
+        return self._router.is_on_vpn
+
     def set_cluster_cidr(self, cluster_cidr: str) -> None:
         self._cluster_cidr = cluster_cidr
         self._changed.set()

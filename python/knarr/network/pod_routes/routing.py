@@ -19,7 +19,7 @@ from knarr.network.linux import ipv6, netlink
 from knarr.network.linux.addresses import is_refresh, list_addresses
 from knarr.network.linux.links import ip, ip_json, run_batch
 from knarr.network.merging import Maps, MergedMaps, diff_maps
-from knarr.network.pod_routes import rtnetlink
+from knarr.network.pod_routes import rtnetlink, vpn
 from knarr.network.pod_routes.node_link import read_link
 from knarr.network.pod_routes.pod_ranges import parse_cluster_cidr
 from knarr.network.pod_routes.reachability import Plan, plan_probes
@@ -46,7 +46,6 @@ QUEUE_BYTES = 2 << 20
 """The netlink socket's buffer size, enough for a few thousand notifications."""
 RESYNC_SECONDS = 600.0
 """All entries are also compared at this interval, in case the kernel has removed one silently."""
-UNREACHABLE_METRIC = 65535  # Any other route to the same range wins.
 
 
 class Router:
@@ -65,7 +64,8 @@ class Router:
         self._skipped: dict[str, str] = {}
         self._answering: dict[str, Peer] = {}  # the peers that have a route, and answer probes
         self._probe_plan: Plan | None = None
-        self._unreachable: set[str] = set()
+        self._unreachable: set[Network] = set()
+        self.is_on_vpn: bool | None = None  # None until the first routes are in place
         self._tunnel = 0
         self._in_sync = False
         self._resync_at = 0.0
@@ -106,6 +106,7 @@ class Router:
             self._alone = False
             in_sync &= own == self._peers[self._node] and cluster == self._cluster
             in_sync &= self._holds_gateway == self._needs_gateway()
+            in_sync &= not self.is_on_vpn or all(map(self._has_fallback, filter(None, changed.values())))
             if in_sync and bool(self._tunnel) == self._desired.has_entries(FORWARDS):
                 if changes := order_changes(self._desired.take() or ()):
                     rtnetlink.write(changes, self._tunnel)
@@ -156,6 +157,9 @@ class Router:
         if entries and peer is not None and peer.link is not None and peer.link.answers_probes:
             self._answering[name] = peer
 
+    def _has_fallback(self, peer: Peer) -> bool:
+        return any(peer.address in each for each in self._unreachable)
+
     def _needs_gateway(self) -> bool:
         return bool(self._answering) and not self._keep_foreign
 
@@ -170,14 +174,14 @@ class Router:
                 self._plan_routes_to(name)
         self._desired.take()
         self._holds_gateway = self._needs_gateway()
-        # On a VPN, add unreachable routes as a fallback. Otherwise a packet for a pod without a route would take the
-        # default route, which the VPN does not encrypt.
         is_encrypted = local_node.is_on_vpn and not self._keep_foreign
-        self._unreachable = {str(each) for each in cluster} if is_encrypted else set()
+        addresses = [peer.address for peer in self._peers.values()]
+        self._unreachable = {*cluster, *vpn.node_ranges(local_node, addresses)} if is_encrypted else set()
         for family in self._families:
-            set_unreachable(set(family.select(self._unreachable)), family)
+            vpn.set_unreachable(self._unreachable, family)
             ranges = local_node.ranges_of(family)
             hold_gateway(gateway_of(ranges) if ranges and self._holds_gateway else "", family)
+        self.is_on_vpn = is_encrypted
         self._tunnel = resync_routes(local_node, self._desired.whole(), self._keep_foreign, self._families)
         self._resync_at = time.monotonic() + RESYNC_SECONDS
 
@@ -204,7 +208,7 @@ class Router:
             elif entry := rtnetlink.parse_entry(kind, body, self._tunnel):
                 latest[entry.map, entry.key] = entry.value
         # Our unreachable routes appear in `latest` only when they are deleted.
-        if any((ROUTES, each) in latest for each in self._unreachable):
+        if any((ROUTES, str(each)) in latest for each in self._unreachable):
             return False
         return all(self._desired.get(*key) == value for key, value in latest.items())
 
@@ -258,16 +262,6 @@ def hold_gateway(gateway: str, family: Family = IPV4) -> None:
     commands = [f"route delete local {each} {ours}" for each in held - {gateway}]
     if gateway and gateway not in held:
         commands.append(f"route append local {gateway} dev lo {ours}")
-    run_batch("ip", commands)
-
-
-def set_unreachable(ranges: set[str], family: Family) -> None:
-    """Give each range an unreachable route as a fallback, and delete our outdated ones. Raises OSError."""
-    routes = ip_json(f"-{family.version}", "route", "show", "type", "unreachable", "proto", str(PROTOCOL))
-    found = {route["dst"] for route in routes}
-    ours = f"proto {PROTOCOL} metric {UNREACHABLE_METRIC}"
-    commands = [f"route replace unreachable {each} {ours}" for each in ranges - found]
-    commands += [f"route delete unreachable {each} {ours}" for each in found - ranges]
     run_batch("ip", commands)
 
 

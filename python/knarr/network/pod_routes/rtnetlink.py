@@ -31,7 +31,6 @@ CREATE = 0x200 | 0x400  # NLM_F_EXCL | NLM_F_CREATE
 
 ROUTE = struct.Struct("=BBBBBBBBI")
 MAIN_TABLE, UNICAST, ON_LINK = 254, 1, 0x4
-UNREACHABLE = 7  # a type of route, like UNICAST
 CLONED = 0x200  # Marks a cached route, which holds what the kernel has learned about a destination, such as its MTU.
 ADDRESS_BYTES = {int(socket.AF_INET): 4, int(socket.AF_INET6): 16}
 UNIVERSE, ANY_SCOPE = 0, 255
@@ -105,7 +104,7 @@ def _parse_route(kind: int, body: bytes, tunnel: int) -> RoutingEntry | None:
     family, prefix, _, _, table, protocol, _, route_type, flags = ROUTE.unpack_from(body)
     if family not in ADDRESS_BYTES or table != MAIN_TABLE or flags & CLONED:
         return None
-    if (kind, protocol, route_type) == (NEW_ROUTE, PROTOCOL, UNREACHABLE):  # a fallback, not a route to a node
+    if (kind, protocol) == (NEW_ROUTE, PROTOCOL) and route_type != UNICAST:  # a fallback, not a route to a node
         return None
     attributes = dict(parse_attributes(body[ROUTE.size :]))
     unspecified = bytes(ADDRESS_BYTES[family])
@@ -143,8 +142,9 @@ def read(tunnel: int, families: Sequence[Family] = (IPV4,)) -> dict[str, dict[st
 
 
 def look_up(address: str) -> Route:
-    """The route that this host's packets to an IPv4 address take, as in `ip route get fibmatch`. Raises OSError."""
-    request = ROUTE.pack(socket.AF_INET, 32, *bytes(6), LOOKUP_TABLE | FIB_MATCH)
+    """The route that this host's packets to an address take, as in `ip route get fibmatch`. Raises OSError."""
+    family = family_of(address)
+    request = ROUTE.pack(family.socket_family, family.bits, *bytes(6), LOOKUP_TABLE | FIB_MATCH)
     request += encode_attribute(DESTINATION, _pack_address(address))
     with connect() as kernel:
         ((_, body),) = netlink.exchange(kernel, GET_ROUTE, ACK, request)
@@ -153,7 +153,8 @@ def look_up(address: str) -> Route:
     (link,) = struct.unpack("=i", attributes.get(LINK, bytes(4)))
     if TABLE in attributes:  # The header has only one byte for the table's id.
         (table,) = struct.unpack("=I", attributes[TABLE])
-    return Route(f"{_format_address(attributes.get(DESTINATION, bytes(4)))}/{prefix}", link, table)
+    destination = attributes.get(DESTINATION, bytes(ADDRESS_BYTES[family.socket_family]))
+    return Route(f"{_format_address(destination)}/{prefix}", link, table)
 
 
 def write(changes: Sequence[Change[str]], tunnel: int, keep_foreign: bool = False) -> None:

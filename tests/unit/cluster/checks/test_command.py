@@ -180,14 +180,19 @@ def test_each_fault_is_found_by_its_check(machine, changes, expected):
     machine.expect(*expected, **changes)
 
 
-@pytest.mark.parametrize("is_active", [False, True])
-def test_the_ports_that_pass_ufw_are_named(machine, monkeypatch, is_active):
-    rules = UFW + "-A ufw-user-input -s 0.0.0.0/0 -j ACCEPT" if is_active else ""
-    monkeypatch.setattr(firewall, "iptables_rules", lambda: rules)
-    monkeypatch.setattr(firewall, "nftables_rules", dict)
-    results = list(firewall.check_firewall(machine.config, None))
-    assert {each.status for each in results} == {"ok"}
-    assert any("open even if no ufw rule allows them" in each.message for each in results) == is_active
+@pytest.mark.parametrize(
+    ("rules", "setting", "expected"),
+    [
+        ("", "bypass", []),
+        (UFW, "bypass", ["are open even if no ufw rule allows them"]),
+        (UFW, "obey", ["ufw blocks your site"]),
+        (UFW + "-A ufw-user-input -p tcp -m multiport --dports 80,443 -j ACCEPT", "obey", []),
+    ],
+)
+def test_the_check_says_how_to_open_a_site_in_ufw(machine, rules, setting, expected):
+    results = firewall.check_pod_ports(replace(machine.config, ufw=setting), rules)
+    for result, text in zip(results, expected, strict=True):
+        assert result.status == "warning" and text in result.message and "ufw allow 80,443/tcp" in result.fix
 
 
 @pytest.mark.parametrize(

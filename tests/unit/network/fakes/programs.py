@@ -45,7 +45,7 @@ def _show(host, words):
             return [{"dst": each} for each in host.local_routes]
         case ["route", "show", "type", "unreachable", "proto", "107"]:
             return [{"dst": each} for each in host.unreachable]
-        case ["route", "show", "dev", name]:
+        case ["route", "show", "dev", name] | ["route", "show", "table", "all", "dev", name]:
             return [{"dst": each} for each, route in host.routes.items() if route[1] == _link(host, name).index]
         case ["link" | "address", "show", *_, name]:
             return [_describe(_link(host, name))]
