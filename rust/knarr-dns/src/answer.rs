@@ -43,10 +43,10 @@ pub enum QueryAction {
 /// addresses in the answer. It should differ between queries, to balance the load of clients that use only the first
 /// address.
 pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rotation: u32) -> QueryAction {
-    answer_client(index, zone, query, transport, rotation, None)
+    answer_client(index, zone, query, transport, rotation, None, "")
 }
 
-/// Like [`answer()`], for a query from the address `client`.
+/// Like [`answer()`], for a query from the address `client`. `namespace` is that pod's, or empty if it is unknown.
 pub fn answer_client(
     index: &Index,
     zone: &str,
@@ -54,6 +54,7 @@ pub fn answer_client(
     transport: Transport,
     rotation: u32,
     client: Option<std::net::IpAddr>,
+    namespace: &str,
 ) -> QueryAction {
     let Ok(request) = Message::from_vec(query) else { return reject_malformed_query(query) };
     if request.metadata.message_type != MessageType::Query {
@@ -68,7 +69,7 @@ pub fn answer_client(
     };
     let (name, kind) = (question.name(), question.query_type());
     let records_max = usize::from(response_bytes_max(&request, transport)) / RECORD_BYTES_MIN + 1;
-    let zone = Zone { index, domain: zone, rotation, records_max, client };
+    let zone = Zone { index, domain: zone, rotation, records_max, client, namespace };
     let found = if zone.contains(name) {
         let is_transfer = matches!(kind, RecordType::AXFR | RecordType::IXFR);
         if is_transfer || !matches!(question.query_class(), DNSClass::IN | DNSClass::ANY) {

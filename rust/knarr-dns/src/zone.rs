@@ -55,6 +55,8 @@ pub(crate) struct Zone<'a> {
     pub records_max: usize,
     /// The address that the query came from.
     pub client: Option<IpAddr>,
+    /// The namespace of the pod with that address. It is empty for others, such as pods in the host's network.
+    pub namespace: &'a str,
 }
 
 impl Zone<'_> {
@@ -100,9 +102,11 @@ impl Zone<'_> {
     /// first query gets an alias for the outside name.
     fn alias_past_tenant(&self, name: &Name, kind: RecordType) -> Option<Records> {
         let outside = with_labels(name, |labels| {
-            let [searched @ .., client, "svc"] = self.strip_domain(labels)? else { return None };
+            let [searched @ .., own, "svc"] = self.strip_domain(labels)? else { return None };
             let [.., _, tenant] = searched else { return None };
-            (tenant != client && self.index.is_isolated(tenant)).then(|| searched.join("."))
+            let is_first =
+                if self.namespace.is_empty() { self.index.has_namespace(own) } else { *own == self.namespace };
+            (is_first && tenant != own && self.index.is_isolated(tenant)).then(|| searched.join("."))
         })?;
         self.look_up(&self.qualified_name(&format!("{outside}.svc"))?, kind)?;
         let target = Name::from_ascii(format!("{outside}.")).ok()?;
@@ -317,7 +321,7 @@ mod tests {
         };
         let mut index = Index::default();
         index.put("a", "db", Service::Headless { endpoints: (0..2000).map(endpoint).collect() });
-        let zone = Zone { index: &index, domain: "local", rotation: 7, records_max: 10, client: None };
+        let zone = Zone { index: &index, domain: "local", rotation: 7, records_max: 10, client: None, namespace: "" };
         let name = |text| Name::from_ascii(text).unwrap();
         let found = [
             zone.resolve(&name("db.a.svc.local."), RecordType::A),

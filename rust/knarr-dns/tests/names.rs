@@ -5,7 +5,7 @@
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use knarr_dns::{
-    Endpoint, Index, Port, QueryAction, Service, Transport, Upstreams, answer, append_upstream_answers,
+    Endpoint, Index, Port, QueryAction, Service, Transport, Upstreams, answer, answer_client, append_upstream_answers,
     build_servfail_response, fit_upstream_response,
 };
 use proptest::prelude::*;
@@ -113,7 +113,16 @@ fn the_search_of_another_namespace_skips_a_tenants_service() {
     check("example.dev.dev.svc.cluster.local.", RecordType::A, "NXDomain");
     check("web.default.dev.svc.cluster.local.", RecordType::A, "NXDomain");
     check("example.dev.svc.default.svc.cluster.local.", RecordType::A, "NXDomain");
+    check("example.dev.svc.svc.cluster.local.", RecordType::A, "NXDomain");
     check("example.dev.svc.cluster.local.", RecordType::A, "NoError; A 10.244.0.9");
+
+    // A pod in `default` sends this as its second query for `example.dev.empty`.
+    let query = question("example.dev.empty.svc.cluster.local.", RecordType::A).to_vec().expect("query");
+    let is_alias = |namespace| {
+        let action = answer_client(&index(), ZONE, &query, Transport::Udp, 0, None, namespace);
+        matches!(action, QueryAction::Chase { .. })
+    };
+    assert_eq!(["empty", "default"].map(is_alias), [true, false]);
 }
 
 #[test]

@@ -183,7 +183,8 @@ impl Shared {
         let _turn = client.tenant.turn.lock().await;
         let (rotation, began) = (self.rotation.fetch_add(1, Ordering::Relaxed), Instant::now());
         self.answered.fetch_add(1, Ordering::Relaxed);
-        let answer = answer_client(&self.index.read(), &self.zone, query, transport, rotation, Some(client.address));
+        let (address, namespace) = (Some(client.address), &client.tenant.namespace);
+        let answer = answer_client(&self.index.read(), &self.zone, query, transport, rotation, address, namespace);
         if began.elapsed() > SLOW_ANSWER_THRESHOLD {
             tokio::task::yield_now().await;
         }

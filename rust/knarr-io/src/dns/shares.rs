@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 #[derive(Default)]
 pub(super) struct Tenant {
-    namespace: Arc<str>,
+    pub namespace: Arc<str>,
     /// Held while a query of this tenant is being answered.
     pub turn: tokio::sync::Mutex<()>,
 }
