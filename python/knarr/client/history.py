@@ -190,9 +190,14 @@ async def read_latest(client: Client, *, limit: int, **filters: Unpack[Filters])
     )
 
 
-async def erase_history(client: Client, *, group: str, resource: str, namespace: str, name: str) -> None:
-    """Erase all that is recorded about one object. Raises HistoryUnavailable and ApiError."""
-    await _request(client, "DELETE", {"group": group, "resource": resource, "namespace": namespace, "name": name})
+async def erase_history(client: Client, *, group: str, resource: str, namespace: str, name: str) -> list[Object] | None:
+    """Erase all that is recorded about one object. Raises HistoryUnavailable and ApiError.
+
+    Returns what each master reports, as docs/reference/history-api.md describes it; None from a master of release 0.6.
+    """
+    params = {"group": group, "resource": resource, "namespace": namespace, "name": name}
+    masters: list[Object] | None = json.loads(await _request(client, "DELETE", params)).get("masters")
+    return masters
 
 
 def group_entries(changes: Iterable[Change]) -> list[Entry]:

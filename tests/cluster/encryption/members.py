@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 from knarr import _core
-from knarr.apiserver import Options
+from knarr.apiserver import Options, store_copies
 from knarr.apiserver.encryption import manager
 from knarr.files import encryption_file
 from knarr.files.encryption_file import KeyFile
@@ -92,7 +92,7 @@ def main(directory: Path, change: str, previous_key: str) -> None:
         content = encryption_file.read_keys(path)[0].id if path.name == encryption_file.NAME else data
         die_once(steps, f"{path.name} {content!r}")
 
-    encryption_file.write_atomic, manager._GRACE_SECONDS = write_and_die, 0
+    encryption_file.write_atomic, store_copies.COMPACTION_GRACE_SECONDS = write_and_die, 0
     member = Member(directory).open()
     member.manager._core = Mortal(member.manager._core, steps, "write", "rewrite")
     member.manager._store = Mortal(member.store, steps, "purge")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from knarr import _core
+from knarr.apiserver import store_copies
 from knarr.apiserver.encryption import manager
 from knarr.cluster.backup import snapshots
 from knarr.cluster.paths import Paths
@@ -26,7 +27,7 @@ SECRETS = {f"default/s{number}": PLAIN + b" %d" % number for number in range(100
 
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(manager, "_GRACE_SECONDS", 0)
+    monkeypatch.setattr(store_copies, "COMPACTION_GRACE_SECONDS", 0)
     monkeypatch.setattr(manager, "_BUSY_SECONDS", 0.05)
 
 
@@ -114,8 +115,8 @@ def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
 
 
 def test_enabling_finds_what_backups_leave_and_waits_for_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    paths, attempts, locked = Paths(tmp_path), [], manager._try_lock
-    monkeypatch.setattr(manager, "_try_lock", lambda path: attempts.append(path) or locked(path))
+    paths, attempts, locked = Paths(tmp_path), [], store_copies.pausing_backups
+    monkeypatch.setattr(store_copies, "pausing_backups", lambda path: attempts.append(path) or locked(path))
     draft, scratch = snapshots.temp_path_of(paths.backups / "killed.tar"), paths.snapshot_scratch
     draft.parent.mkdir()
     scratch.mkdir(parents=True)

@@ -10,8 +10,10 @@ import subprocess
 from compression import zstd
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from knarr.apiserver.history.eraser import Eraser
 from knarr.apiserver.history.options import PATH
 from knarr.testing.cluster import Cluster
 
@@ -25,7 +27,7 @@ ENCODED = base64.b64encode(WORD).decode()
 
 
 def contents(directory: Path) -> bytes:
-    """All files of a history, as they are and decompressed."""
+    """All files of a history or a store, as they are and decompressed."""
     parts = []
     for path in directory.iterdir():
         data = b""
@@ -53,9 +55,53 @@ def test_the_files_have_no_secret_and_nothing_erased(tmp_path, encrypts):
         api.ok("DELETE", f"{PATH}?resource=configmaps&namespace=default&name=erased")
         deletion, _ = api.changes(resource="secrets", name="s", secrets="true")
         assert deletion["valuesLost"] != encrypts and (ENCODED in str(deletion)) == encrypts
-        eventually(lambda: set(re.findall(b"that is (kept|erased)", contents(tmp_path / "history"))) == {b"kept"})
+        for folder in ("history", "store"):
+            assert set(re.findall(b"that is (kept|erased)", contents(tmp_path / folder))) == {b"kept"}
     files = contents(tmp_path / "history")
     assert b"that is kept" in files and WORD not in files and ENCODED.encode() not in files
+
+
+@pytest.mark.parametrize("place", ["replaced/history-1", "replaced/1/history", "store.old/history"])
+def test_erasing_reaches_a_history_that_was_set_aside_and_names_the_old_store(tmp_path, place):
+    with history_server(tmp_path) as api:
+        put(api, MAPS, "kept", "a value that is kept")
+        put(api, MAPS, "erased", "a value that is erased")
+    old_store = tmp_path / ("store.old" if place.startswith("store.old") else "replaced/1/store")
+    old_store.parent.mkdir(parents=True, exist_ok=True)
+    (tmp_path / "store").move(old_store)
+    (tmp_path / "history").move(tmp_path / place)
+    erase = f"{PATH}?resource=configmaps&namespace=default&name="
+    with history_server(tmp_path) as api:
+        assert api.call("DELETE", f"{erase}mistyped")[0] == 404
+        [master] = api.ok("DELETE", f"{erase}erased")["masters"]
+    assert (master["problem"], master["oldStores"]) == ("", [str(old_store)])
+    assert set(re.findall(b"that is (kept|erased)", contents(tmp_path / place))) == {b"kept"}
+
+
+def test_an_erasure_that_was_cut_off_is_finished_at_the_next_start(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch, history_server(tmp_path) as api:
+        patch.setattr(Eraser, "finish", Mock(side_effect=OSError("the disk is full")))
+        put(api, MAPS, "erased", "a value that is erased")
+        api.ok("DELETE", f"{MAPS}/erased")
+        [master] = api.ok("DELETE", f"{PATH}?resource=configmaps&namespace=default&name=erased")["masters"]
+        assert master["problem"] == "the disk is full" and b"that is erased" in contents(tmp_path / "store")
+    with history_server(tmp_path):
+        eventually((tmp_path / "history/erased").exists)
+    assert b"that is erased" not in contents(tmp_path / "store")
+
+
+def test_a_rotation_of_the_key_reaches_a_history_that_was_set_aside(tmp_path):
+    with history_server(tmp_path, encrypt_new=True) as api:
+        put(api, SECRETS, "s", ENCODED)
+        api.server.apply_settings({"disable": ["history"]})
+        [aside] = tmp_path.glob("replaced/history-*")
+        files = set(aside.iterdir())
+        api.ok("POST", "/knarr/v1/encryption/rotate")
+        eventually(lambda: api.ok("GET", "/knarr/v1/encryption")["finished"])
+        assert files.isdisjoint(aside.iterdir())
+        aside.rename(tmp_path / "history")
+        api.server.apply_settings({})
+        assert [each["valuesLost"] for each in api.changes(resource="secrets", secrets="true")] == [True]
 
 
 def test_a_rotation_of_the_key_makes_earlier_values_unreadable(tmp_path):

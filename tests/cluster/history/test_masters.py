@@ -4,6 +4,7 @@ hollow masters, which are replaced with the commands."""
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -74,8 +75,10 @@ def check_replacing_masters(group: Group, *store_flags: str) -> None:
             eventually(lambda: get(first, PATH)["stale"])
         eventually(lambda: not get(first, PATH)["stale"])
     create(second, "away")
-    assert second.http("DELETE", f"{PATH}?resource=configmaps&namespace=default&name=mistake")[0] == 200
+    incomplete = run(KNARR, "history", "configmap/mistake", "--erase", "--yes", "--kubeconfig", second.kubeconfig)
+    assert incomplete.code == 1 and re.findall(r"(m\d) may still have it", incomplete.err) == ["m3"], incomplete
     assert third.up().code == 0
+    eventually((third.data_dir / "history/erased").exists)
     eventually(lambda: [each["name"] for each in edits(third)] == ["alone", "together", "away"])
 
     knarr(first, "reset", "--yes")

@@ -136,6 +136,26 @@ def test_erasing_needs_consent(client, knarr):
     assert "had its history erased" in output and "hunter2" not in output
 
 
+def test_the_past_before_an_erasure_comes_with_a_warning(client, knarr):
+    client.apply(config_map("a", password="hunter2"))
+    client.apply(config_map("a", password="other"))
+    before = client.history("configmap/a").entries[0].time.isoformat()
+    assert "erased" not in knarr(f"get configmap a --at {before}")
+    assert "not erased: cluster snapshots" in knarr("history configmap/a --erase --yes")
+    for line in ("get configmap a", "get configmaps"):
+        assert "the history of a was erased later" in knarr(f"{line} --at {before}")
+    assert "erased" not in knarr(f"get secrets --at {before}") + knarr("get configmaps --at 0s")
+
+
+def test_nothing_is_called_erased_while_an_old_store_is_kept(knarr_cluster, client, knarr):
+    client.apply(config_map("a", password="hunter2"))
+    old_store = knarr_cluster.kubeconfig.parent / "replaced" / "a restore" / "store"
+    old_store.mkdir(parents=True)
+    output = knarr("history configmap/a --erase --yes", 1)
+    old_store.rmdir()
+    assert "is not erased everywhere" in output and f"`rm -r '{old_store}'`" in output and "Erased" not in output
+
+
 def test_a_denial_names_the_role_that_cures_it(client, knarr):
     client.apply(config_map("a"))
     knarr("create rolebinding view --clusterrole=view --user=alice")

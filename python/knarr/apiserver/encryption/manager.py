@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import fcntl
 import logging
 import os
-import shutil
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from knarr import _core
+from knarr.apiserver import store_copies
 from knarr.apiserver.encryption.state import EncryptionState, KeyChange, Master, MasterProgress, encode
 from knarr.apiserver.local import Local, list_master_nodes
 from knarr.apiserver.options import Options
@@ -22,8 +22,7 @@ from knarr.errors import Conflict, OpenError
 from knarr.files.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
 from knarr.files.kube_file import KubeFileError
 from knarr.kits.objects import Object
-from knarr.kits.system.paths import make_directory
-from knarr.kits.system.presence import exists, glob, is_dir
+from knarr.kits.system.presence import exists
 from knarr.kits.ticks import until_tick
 
 log = logging.getLogger("knarr.apiserver")
@@ -32,15 +31,9 @@ ENCRYPTION_FEATURE_LEVEL: Final = 5  # the feature level that allows encrypted v
 _BATCH_SIZE: Final = 64  # Secrets that are rewritten at once
 _BUSY_SECONDS: Final = 1.0  # The poll interval during a key change. New records end the wait early.
 _IDLE_SECONDS: Final = 10.0
-# The delay before a compaction. It gives requests and watches time to get past the revision that will be compacted.
-_GRACE_SECONDS: Final = 1.0
 _LEVEL_SECONDS_MAX: Final = 30.0
 # All masters have these files, so the first key is wrapped with keys derived from them.
 _SHARED_SECRETS: Final = ("ca.key", "sa.key")
-# These paths may hold a copy of the store: leftovers of killed commands, and files that users may want to keep.
-_BACKUP_SCRATCH: Final = "run/snapshots"  # This directory is locked while a backup is written.
-_TEMPORARY_COPIES: Final = ("run/snapshot-*", f"{_BACKUP_SCRATCH}/*", "run/copied*", "run/restored*")
-_KEPT_COPIES: Final = ("store.old", "replaced/*/store", "backups/*.tar", "backups/.*.tar.part")
 
 
 @contextmanager
@@ -54,22 +47,6 @@ def translate_key_errors() -> Iterator[None]:
         raise OpenError(
             f"the encryption of Secrets cannot be set up: {error}", "see docs/operating/encryption.md"
         ) from None
-
-
-@contextmanager
-def _try_lock(directory: Path) -> Iterator[bool]:
-    """Try to lock a directory, and yield whether that succeeded."""
-    make_directory(directory, 0o700)
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            is_free = True
-        except BlockingIOError:
-            is_free = False
-        yield is_free
-    finally:
-        os.close(descriptor)
 
 
 class EncryptionManager:
@@ -290,31 +267,24 @@ class EncryptionManager:
                 log.warning("the key file was missing, and is written again", extra={"file": str(self._file.path)})
 
     def _purge(self, state: EncryptionState, report: MasterProgress) -> MasterProgress:
-        if self._stopped.wait(_GRACE_SECONDS):
+        if self._stopped.wait(store_copies.COMPACTION_GRACE_SECONDS):
             return report
+        store_copies.edit_old_histories(self._data_dir, partial(_core.History.remove_retired_secrets_in, self._store))
         if not state.change.was_plain or report.clean_since:
             self._store.purge(state.revision("rewritten"))
             return replace(report, purged=state.keyring)
         # Delay the purge while a backup runs, because the backup may contain unencrypted values. Only files older than
         # the purge are reported as unencrypted copies, so a backup that finishes later would be missed.
-        with _try_lock(self._data_dir / _BACKUP_SCRATCH) as is_free:
+        with store_copies.pausing_backups(self._data_dir) as is_free:
             if not is_free:
                 return report
             self._store.purge(state.revision("rewritten"))
-            for path in self._glob_data_dir(_TEMPORARY_COPIES):
-                if is_dir(path):
-                    shutil.rmtree(path)
-                else:
-                    path.unlink(missing_ok=True)
+            store_copies.delete_leftovers(self._data_dir)
             return replace(report, purged=state.keyring, clean_since=time.time())
 
     def _unencrypted_copies(self, before: float) -> list[str]:
-        return (
-            [str(path) for path in self._glob_data_dir(_KEPT_COPIES) if path.stat().st_mtime < before] if before else []
-        )
-
-    def _glob_data_dir(self, patterns: tuple[str, ...]) -> list[Path]:
-        return sorted(path for pattern in patterns for path in glob(self._data_dir, pattern))
+        copies = [*store_copies.old_stores(self._data_dir), *store_copies.snapshots(self._data_dir)] if before else []
+        return [str(path) for path in sorted(copies) if path.stat().st_mtime < before]
 
     def _step_as_leader(self, state: EncryptionState) -> None:
         """Take the leader's next step in a key change. Writing the record wakes all masters for their own steps."""

@@ -8,19 +8,20 @@ from typing import Final
 from knarr import _core, codec
 from knarr.apiserver.context import RouteContext
 from knarr.apiserver.history import past
-from knarr.apiserver.history.access import ERASE_HISTORY, NAMESPACES, Access, Right, Sources, Start
-from knarr.apiserver.history.coverage import STALE, describe_coverage, inexactness
+from knarr.apiserver.history.access import NAMESPACES, Access, Right, Sources, Start
+from knarr.apiserver.history.coverage import describe_coverage, inexactness
 from knarr.apiserver.history.handover import find_handover
 from knarr.apiserver.history.pages import encode_page, read_page
-from knarr.apiserver.history.query import OBJECT_PARAMETERS, check_names, parse_query, whole_number
+from knarr.apiserver.history.query import check_names, parse_query, whole_number
 from knarr.apiserver.history.secrets import SECRETS, blank_values
 from knarr.apiserver.history.turns import Turns
 from knarr.apiserver.http import JSON, Request, Response, User, answer, wants_table
 from knarr.apiserver.local import ANY_REVISION
-from knarr.errors import Conflict, NotFound, StatusError, qualified
+from knarr.errors import Conflict, NotFound, StatusError
 from knarr.kits import clock
 from knarr.kits.objects import Object, name_of, resource_version_of
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
+from knarr.kits.text.wording import format_names
 
 _TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io"
 _LEASES: Final = ("coordination.k8s.io", "leases")
@@ -32,7 +33,7 @@ def list_changes(context: RouteContext, request: Request) -> Response:
     query = parse_query(request.query)
     with _turns.take(request.user):
         is_stale = not history.sync()
-        access = _access(context, history, request.user)
+        access = access_of(context, history, request.user)
         page = read_page(history, access, query)
         state = history.state()
         coverage = describe_coverage(state, access.visible_gaps(state["gaps"], query.home)) | {"stale": is_stale}
@@ -45,7 +46,7 @@ def read_past(context: RouteContext, request: Request, target: past.Target) -> R
         raise past.no_watches()
     with _turns.take(request.user):
         is_stale = not history.sync()
-        access = _access(context, history, request.user)
+        access = access_of(context, history, request.user)
         first = access.require(target.home, target.required_right)
         past.check_kind(target, context.registry.kinds)
         moment = past.find_moment(history, request.params["when"], clock.now().timestamp(), is_stale)
@@ -54,6 +55,9 @@ def read_past(context: RouteContext, request: Request, target: past.Target) -> R
         response = _read_objects(history, request, target, moment)
     state = history.state()  # Read the state last, because the read may have found damage.
     warnings = inexactness(state, access.visible_gaps(state["gaps"], target.home or None), moment.revision, is_stale)
+    if erased := history.erased_after(moment.revision, target.group, target.resource, target.namespace, target.name):
+        names = format_names(erased)
+        warnings.append(f"the history of {names} was erased later, so you see the state after that, or nothing")
     if (target.group, target.resource) == SECRETS:
         warnings.append("the values of Secrets are blank in the past")
     if (target.group, target.resource) == _LEASES:
@@ -88,64 +92,27 @@ def _read_objects(history: _core.History, request: Request, target: past.Target,
     return answer(request, document, code, protobuf=False)
 
 
-def erase(context: RouteContext, request: Request) -> Response:
-    history = context.history.require()
-    check_names(request.query, OBJECT_PARAMETERS)
-    group, resource, namespace, name = (request.query.get(key, "") for key in OBJECT_PARAMETERS)
-    if not resource or not name:
-        raise StatusError.bad_request("resource and name must name the object whose history is to be erased")
-    is_stale = not history.sync()
-    access = _access(context, history, request.user)
-    if not access.is_allowed(ERASE_HISTORY, ""):
-        raise access.denial(ERASE_HISTORY, "")
-    # A stale history may lack a new object, and `_require_known` would then reject a correct name.
-    if is_stale:
-        raise StatusError.unavailable(f"the history cannot be erased now: {STALE}")
-    _require_known(history, group, resource, namespace, name)
-    try:
-        history.erase(request.user.name, group, resource, namespace, name)
-    except OSError as error:
-        raise StatusError.unavailable(f"the history cannot be erased: {error}") from None
-    details = {"group": group, "kind": resource, "name": name}
-    status = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details}
-    return answer(request, status, protobuf=False)
-
-
-def _require_known(history: _core.History, group: str, resource: str, namespace: str, name: str) -> None:
-    """Raises StatusError (404) for an unknown object, so that a mistyped name does not count as erased.
-
-    If this history has a gap, every name is accepted, because another master may know the object.
-    """
-    before = 0
-    while True:
-        found, before = history.changes(
-            group=group, plural=resource, namespace=namespace, name=name, include="all", before=before, limit=1
-        )
-        if found or not before:
-            break
-    if found or history.state()["gaps"] or history.creation_revision(group, resource, namespace, name) is not None:
-        return
-    where = f" in the namespace {namespace}" if namespace else ""
-    message = f"the history has nothing about {qualified(group, resource)} {name!r}{where}"
-    raise NotFound(message, {"group": group, "kind": resource, "name": name})
+def require_own_master(context: RouteContext, request: Request) -> None:
+    """Raises StatusError unless a request comes from a master of this group. No RBAC role is enough."""
+    if "system:masters" not in request.user.groups:
+        raise StatusError.forbidden("", "", "", f"{request.user.name} is not a master")
+    if request.query.get("cluster") != context.store.members()[0]:
+        raise Conflict("this master belongs to another group, whose revisions differ")
 
 
 def export(context: RouteContext, request: Request) -> Response:
     """Send another master the oldest piece of a range of revisions. Responds with 204 if there is no such piece."""
-    if "system:masters" not in request.user.groups:  # A piece is unfiltered, so no RBAC role is enough to read it.
-        raise StatusError.forbidden("", "", "", f"{request.user.name} is not a master")
-    history = context.history.require()
     check_names(request.query, ("cluster", "after", "upto", "since"))
     after, upto, since = (whole_number(request.query, key) for key in ("after", "upto", "since"))
-    if request.query.get("cluster") != context.store.members()[0]:
-        raise Conflict("this master belongs to another group, whose revisions differ")
+    require_own_master(context, request)
+    history = context.history.require()
     history.sync()
     after = max(after, history.revision_at(since) or 0)
     piece = history.export(after, upto) if after < upto else None
     return Response(204 if piece is None else 200, piece or b"", "application/octet-stream")
 
 
-def _access(context: RouteContext, history: _core.History, user: User) -> Access:
+def access_of(context: RouteContext, history: _core.History, user: User) -> Access:
     def is_allowed(right: Right, namespace: str) -> bool:
         return context.gateway.authorize(user, {**right._asdict(), "namespace": namespace})[0]
 

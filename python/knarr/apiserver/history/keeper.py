@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from knarr import _core
+from knarr.apiserver.history.eraser import Eraser
 from knarr.apiserver.history.options import DETAILS_SECONDS, HistoryOptions
 from knarr.conventions.history import HISTORY_OFF
 from knarr.errors import BadRequest
@@ -50,6 +51,7 @@ class HistoryKeeper:
         self._peers = peers
         self._history: _core.History | None = None
         self._filler: Filler | None = None  # Created once there are other masters.
+        self._eraser: Eraser | None = None
         self._move_problem = ""
         self._is_stopped = False
         self._lock = threading.Lock()
@@ -73,6 +75,7 @@ class HistoryKeeper:
                     keep_seconds=options.keep_seconds,
                     recent_seconds=min(options.keep_seconds, DETAILS_SECONDS),
                 )
+                self._eraser = Eraser(self._store, self._history, Path(options.directory))
 
     def stop(self) -> None:
         """Write what is pending. Call this before the store is closed."""
@@ -87,8 +90,16 @@ class HistoryKeeper:
             raise BadRequest(f"history is off {why}", {"causes": [{"reason": HISTORY_OFF}]})
         return history
 
+    def finish_erasures(self) -> None:
+        """Remove the erased versions from all files of this master. Raises OSError."""
+        if (eraser := self._eraser) is None:
+            raise OSError("the history was switched off")
+        eraser.finish()
+
     def look(self) -> None:
-        """Start to copy missing history from the other masters, once there are any. Call this every few seconds."""
+        """Start the work that is due: erasing, and copying from the other masters. Call this every few seconds."""
+        if eraser := self._eraser:
+            eraser.look()
         if self._history is None or self._filler is not None or not self._peers():
             return
         from knarr.apiserver.history.filling import Filler
@@ -132,8 +143,11 @@ class HistoryKeeper:
     def _stop_recording(self) -> None:
         history, self._history = self._history, None
         filler, self._filler = self._filler, None
+        eraser, self._eraser = self._eraser, None
         if filler is not None:
             filler.stop()
+        if eraser is not None:
+            eraser.stop()
         if history is not None:
             history.stop()
 

@@ -7,6 +7,7 @@ from typing import Final
 
 PATH: Final = "/knarr/v1/history"
 EXPORT_PATH: Final = f"{PATH}/pieces"
+ERASURES_PATH: Final = f"{PATH}/erasures"
 DETAILS_SECONDS: Final = 2 * 86400
 
 

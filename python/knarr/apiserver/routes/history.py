@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from knarr import codec
 from knarr.apiserver.context import BuiltInRoute, RouteContext
-from knarr.apiserver.history.options import EXPORT_PATH, PATH
+from knarr.apiserver.history.options import ERASURES_PATH, EXPORT_PATH, PATH
 from knarr.apiserver.http import Reads, Request, Response, StreamedResponse, answer
 from knarr.apiserver.routes import discovery, openapi
 from knarr.errors import StatusError
@@ -23,9 +23,15 @@ def list_changes(context: RouteContext, request: Request) -> Response:
 
 
 def erase(context: RouteContext, request: Request) -> Response:
-    from knarr.apiserver.history import handlers
+    from knarr.apiserver.history import erasing
 
-    return handlers.erase(context, request)
+    return erasing.erase(context, request)
+
+
+def finish_erasures(context: RouteContext, request: Request) -> Response:
+    from knarr.apiserver.history import erasing
+
+    return erasing.finish_erasures(context, request)
 
 
 def export(context: RouteContext, request: Request) -> Response:
@@ -75,6 +81,7 @@ ROUTES = [
     BuiltInRoute("DELETE", PATH, erase, authorizes=True),
     BuiltInRoute("GET", f"{PATH}/status", get_status),
     BuiltInRoute("GET", EXPORT_PATH, export, authorizes=True),
+    BuiltInRoute("POST", ERASURES_PATH, finish_erasures, authorizes=True),
     BuiltInRoute("GET", _PAST, read_past, authorizes=True),
     *(BuiltInRoute(method, _PAST, refuse_write, authorizes=True) for method in ("POST", "PUT", "PATCH", "DELETE")),
 ]

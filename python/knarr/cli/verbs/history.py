@@ -18,10 +18,12 @@ from knarr.kits.text.printing import echo, join_lines, print_data
 
 if TYPE_CHECKING:
     from knarr.client.history import Change, Filters, History
+    from knarr.kits.objects import Object
     from knarr.kubectl.session import Session
 
 _MISTYPED_ID: Final = re.compile(r"(?=.*[0-9])[0-9a-fA-F]{4,}")
 _FIELD: Final = re.compile(r"metadata\.(name|namespace)==?([^=!,]+)")
+_ERASE_SECONDS_MAX: Final = 600.0  # Each master rewrites its whole store.
 _CAUSES_MAX: Final = 20  # The most deletions whose cause is looked up.
 
 
@@ -250,7 +252,8 @@ def _erase(session: Session, request: _Request, filters: Filters) -> None:
         if sys.stdin is None or not sys.stdin.isatty():
             raise Refusal(f"{subject} was not erased, because there is no terminal to ask on", "add --yes")
         click.confirm(f"Erase {subject}? Its changes can then no longer be shown or undone.", abort=True, err=True)
-    session.finish(
+    session.http.timeout_seconds = max(session.http.timeout_seconds, _ERASE_SECONDS_MAX)
+    masters = session.finish(
         erase_history(
             session.http,
             group=filters["group"],
@@ -259,4 +262,29 @@ def _erase(session: Session, request: _Request, filters: Filters) -> None:
             name=filters["name"],
         )
     )
+    others = dict.fromkeys(copy for each in masters or () for copy in each["otherCopies"])
+    for copy in ("cluster snapshots from before now, which `knarr snapshot list` shows", *others):
+        session.warn(f"not erased: {copy}")
+    _require_complete_erasure(subject, masters)
     session.say(f"Erased {subject}.")
+
+
+def _require_complete_erasure(subject: str, masters: list[Object] | None) -> None:
+    """Raises Refusal if a master's disk may still have an erased version."""
+    import shlex
+
+    incomplete = f"{subject} is no longer shown, but is not erased everywhere"
+    if masters is None:
+        raise Refusal(f"{incomplete}: a master of release 0.6 keeps copies", "upgrade it, and run this again")
+    problems = []
+    cures = []
+    for master in masters:
+        name = master["name"] or "the master"
+        if master["problem"]:
+            problems.append(f"{name} may still have it, because {master['problem']}")
+            cures.append(f"make sure that {name} runs this release and has free space")
+        if stores := master["oldStores"]:
+            problems.append(f"{name} keeps earlier states of the whole cluster as a way back, in {', '.join(stores)}")
+            cures.append(f"if you will not go back to them, run `rm -r {shlex.join(stores)}` on {name}")
+    if problems:
+        raise Refusal(f"{incomplete}: {'; '.join(problems)}", f"{'; '.join(cures)}. Then run this again")
