@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Final
 
+from knarr.client.errors import InputError
 from knarr.client.kubeconfig import ConfigError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Session
@@ -34,6 +35,6 @@ def noted(session: Session, words: Sequence[str]) -> AbstractContextManager[obje
 
     try:
         connection = session.connection
-    except CommandError, ConfigError, OSError:
+    except CommandError, ConfigError, InputError, OSError:
         return nullcontext()  # There is no cluster. The command reports that, if it needs one.
     return noted_command(connection, " ".join([session.program, *words]), session.flags.namespace, is_saved=True)

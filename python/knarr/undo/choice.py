@@ -16,14 +16,14 @@ from knarr.client.http import HttpClient
 from knarr.client.moments import local_time
 from knarr.client.origin import origin_of, own_origin
 from knarr.client.recent_commands import check_file
-from knarr.client.resources import CONFIG_MAPS, NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
+from knarr.client.resources import CONFIG_MAPS
 from knarr.conventions import volume_tasks
 from knarr.kits.objects import labels_of
 from knarr.kits.text.wording import format_names
 from knarr.undo.boundaries import describe_entry
 from knarr.undo.hooks import without_former_hooks
 from knarr.undo.last_command import Caller, describe_command, find_fruitless_command, is_undo
-from knarr.undo.objects import UNDO_COMMAND, Key
+from knarr.undo.objects import RESTART_SUFFIX, UNDO_COMMAND, Key, is_kept
 from knarr.undo.plan import UndoFailed, UndoPlan, undo_command
 from knarr.undo.recreation import is_own_record
 
@@ -31,8 +31,6 @@ _EARLIER_UNDO: Final = re.compile(rf"{UNDO_COMMAND} ([0-9a-f]{{10}})(?: ([^./ ]+
 #: The program that applies the manifests directory. It uses the administrator's certificate, but its entries never
 #: count as a user's last command.
 _MANIFESTS_PROGRAM: Final = "knarr-manifests"
-#: The end of the command with which a failed release restarts pods. That is a part of its way back.
-_AFTER_GOING_BACK: Final = "(restart after going back)"
 _RECENT_ENTRIES: Final = (3, 20, 200)  # how many entries are searched for the user's last command, in each attempt
 #: If the user's last two entries are this close together, they may come from two people who share a kubeconfig.
 _SAME_TIME: Final = timedelta(minutes=30)
@@ -135,8 +133,8 @@ class Chooser:
             return repeats[0].is_complete
         plan = await self._plan(undone)
         if maker:
-            kept = (NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES)
-            return all(step.action == "delete" and step.key.is_a(*kept) for step in plan.steps) and not plan.waits
+            left = [step for step in plan.steps if not (step.action == "delete" and is_kept(step.key))]
+            return not (left or plan.waits or plan.refusals)
         return _is_empty(plan)
 
     async def _step_back(self, undo: Entry, undone: Target) -> Target:
@@ -207,7 +205,7 @@ def _is_empty(plan: UndoPlan) -> bool:
 
 
 def _is_users_command(entry: Entry) -> bool:
-    is_automatic = entry.program == _MANIFESTS_PROGRAM or entry.command.endswith(_AFTER_GOING_BACK)
+    is_automatic = entry.program == _MANIFESTS_PROGRAM or entry.command.endswith(RESTART_SUFFIX)
     return bool(entry.id) and not is_automatic and not _only_reads_volumes(entry)
 
 

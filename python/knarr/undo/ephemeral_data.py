@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from knarr.client.protocol import Object
-from knarr.conventions.workload_kinds import POD_SPEC_PATHS
+from knarr.conventions.workload_kinds import POD_SPEC_PATHS, ROLLOUT_KINDS
 from knarr.diagnosis.data_table import ephemeral_paths, runs_pods
 from knarr.kits.objects import at
 from knarr.kits.text.wording import format_names
@@ -47,6 +47,5 @@ def _lost_paths(key: Key, before: Object, after: Object | None) -> str:
 def _ends_pods(before: Object, after: Object) -> bool:
     if not runs_pods(after) or (at(after, "spec", "replicas") or 0) < (at(before, "spec", "replicas") or 0):
         return True
-    rolls_out = before["kind"] in ("Deployment", "StatefulSet", "DaemonSet")
     template = POD_SPEC_PATHS[before["kind"]][:-1]
-    return rolls_out and at(before, *template) != at(after, *template)
+    return before["kind"] in ROLLOUT_KINDS and at(before, *template) != at(after, *template)

@@ -9,9 +9,12 @@ from knarr.client.built_in_groups import BUILT_IN_GROUPS
 from knarr.client.history import Change
 from knarr.client.moments import local_time
 from knarr.client.protocol import Resource
+from knarr.client.resources import NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.kits.text.wording import command
 
 UNDO_COMMAND: Final = "knarr undo"  # The history shows the writes of an undo with this command.
+#: Ends the history's name for the command with which a failed release restarts proxies after its rollback.
+RESTART_SUFFIX: Final = " (restart after going back)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,11 @@ class Key:
 
     def __str__(self) -> str:
         return f"{self.kind or self.group_resource} {self.full_name}"
+
+
+def is_kept(key: Key) -> bool:
+    """Whether an object stays when the release that created it goes back, because its deletion could delete data."""
+    return key.is_a(NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES)
 
 
 def is_by_undo(change: Change) -> bool:
