@@ -44,8 +44,8 @@ def test_a_dropped_digest_is_copied_for_the_pod_with_the_secret(runtimes, tmp_pa
     Archive().write(empty := tmp_path / "empty.tar")
     listed = json.loads(read_archive(images)["index.json"])["manifests"]
     digest = next(each["digest"] for each in listed if "busybox" in str(each))
-    # Docker must not know the image under the name that other tests have given it.
-    run("docker", "--host", shared().endpoint, "rmi", "--force", digest)
+    if "docker" in runtimes:  # Docker must not know the image from other tests.
+        run("docker", "--host", shared().endpoint, "rmi", "--force", digest)
 
     with hosts(2) as places, ExitStack() as stack:
         made = []
