@@ -50,7 +50,7 @@ from knarr.releasing.writes import (
     selects,
     template_digest,
 )
-from knarr.undo.objects import Key
+from knarr.undo.objects import RESTART_SUFFIX, Key, is_kept
 from knarr.undo.plan import undo_command
 
 _CORRECT: Final = "correct the cause, and run the command again"
@@ -232,7 +232,7 @@ class Failure:
             record.stage = "preparing"
         elif has_history:
             hint += f"; {undo} takes back the rest, or says what is in the way"
-        kept = [key for each in self._writes if is_new(each) and going_back.is_kept(key := going_back.key_of(each))]
+        kept = [key for each in self._writes if is_new(each) and is_kept(key := going_back.key_of(each))]
         stays = f" What may hold data stays: {format_names(map(str, kept))}." if kept else ""
         if faults:
             sequel = "\n  ".join([f"It was taken back only in part:{stays}", *faults])
@@ -386,7 +386,7 @@ class Failure:
         try:
             switching.await_restarts(reloaded if way_back.is_undone else {})
             switching.wait_for(awaited - followers)
-            with one_command(self._change.command + going_back.RESTART_SUFFIX, is_separate=True):
+            with one_command(self._change.command + RESTART_SUFFIX, is_separate=True):
                 stale_addresses.begin(switched, record.restart_time)
                 switching.wait_for(awaited & followers)
                 return _bad_entrances(probes, stale_addresses, switching)

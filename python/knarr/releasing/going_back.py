@@ -7,7 +7,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from knarr.client import resources
 from knarr.client.command_headers import one_command
 from knarr.client.errors import AlreadyExists, ApiError, ConnectionFailed, Forbidden, NotFound
 from knarr.client.history import Change, Entry, HistoryUnavailable, read_changes
@@ -19,22 +18,14 @@ from knarr.planning.writes import Write
 from knarr.releasing.writes import Effect, has_rollouts, is_changed, is_new, remaining
 from knarr.undo import UndoFailed
 from knarr.undo.choice import command_of
-from knarr.undo.objects import Key, undone_entry
+from knarr.undo.objects import RESTART_SUFFIX, Key, is_kept, undone_entry
 from knarr.undo.recreation import new_body
 from knarr.undo.reversal import merge_patch, reverse
 from knarr.undo.run import Request, undo
 
-#: Deleting objects of these kinds could delete data, so they stay even if the release has created them.
-_KEPT: Final = (resources.NAMESPACES, resources.PERSISTENT_VOLUME_CLAIMS, resources.PERSISTENT_VOLUMES)
 _RECENT_CHANGES: Final = 20
-#: Ends the history's name for the command that restarts proxies after a rollback.
-RESTART_SUFFIX: Final = " (restart after going back)"
 
 Checks = Callable[[Object], list[Check]]
-
-
-def is_kept(key: Key) -> bool:
-    return key.is_a(*_KEPT)
 
 
 def key_of(write: Write) -> Key:
