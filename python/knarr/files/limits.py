@@ -40,6 +40,8 @@ def naming_limits() -> Iterator[None]:
     except CodecError as error:
         if type(error) is CodecError:  # A parser raises the base class only for its depth limit.
             raise LimitError(_TOO_DEEP) from None
+        if str(error).endswith(_TOO_MANY_VALUES):
+            raise LimitError(_TOO_MANY_VALUES) from None
         if str(error).endswith(_EXCESSIVE_ALIASING):
             limit = f"{_EXPANDED_BYTES_BASE >> 20} MiB plus 16 times its size"
             raise LimitError(f"{error}: its aliases copy more than the limit of {limit}") from None

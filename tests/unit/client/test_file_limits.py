@@ -184,6 +184,12 @@ def test_a_configuration_beyond_a_limit_is_refused(case):
         syntax_trees(text.encode())
 
 
+def test_a_long_comment_does_not_raise_the_limit_on_values():
+    text = f"a: &a {'x' * (1 << 20)}\nb: [{'*a,' * 260}]\n#{' ' * (16 << 20)}"
+    with pytest.raises(limits.LimitError, match="limit of 256 MiB"):
+        list(documents(text))
+
+
 def test_dense_text_is_not_mistaken_for_aliases():
     assert len(next(documents("a: [" + "{a,b,c}," * 100_000 + "]"))["a"]) == 100_000
 
