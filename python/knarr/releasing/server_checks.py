@@ -8,6 +8,7 @@ from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish
 from knarr.kits.objects import Object
+from knarr.releasing.stalls import is_knarr
 
 
 class NotRead(Exception):
@@ -24,7 +25,7 @@ def ask_server(http: HttpClient, path: str, query: Mapping[str, str]) -> Object 
     except ConnectionFailed:
         raise
     except (Forbidden, NotFound) as error:
-        if "knarr" not in finish(http.call("GET", "/version"))["gitVersion"]:
+        if not is_knarr(http):
             return None
         lacks_route = isinstance(error, NotFound) or f'"{path}"' in error.message
         raise NotRead("the master runs an earlier release of knarr" if lacks_route else error.message) from None
