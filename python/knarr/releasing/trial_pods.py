@@ -19,7 +19,7 @@ from knarr.client.http import HttpClient
 from knarr.client.resources import PODS
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.kits.objects import Object, at, is_ready, name_of, namespace_of, uid_of
+from knarr.kits.objects import Object, at, condition, is_ready, name_of, namespace_of, uid_of
 from knarr.planning.writes import Write
 from knarr.releasing.images import AT_ONCE, ImageFinder
 from knarr.releasing.problems import Problem
@@ -31,7 +31,16 @@ _NOT_FOUND: Final = 42
 _SCRIPT: Final = f'command -v "$0" >/dev/null || {{ echo "$PWD:$PATH" >/dev/termination-log; exit {_NOT_FOUND}; }}'
 _LIFETIME_SECONDS: Final = 3600  # This ends a trial pod that a killed command has left behind.
 _POLL_SECONDS: Final = 0.1
-_POD_FIELDS: Final = ("imagePullSecrets", "runtimeClassName", "securityContext", "serviceAccountName", "tolerations")
+_POD_FIELDS: Final = (
+    "imagePullSecrets",
+    "nodeName",
+    "nodeSelector",
+    "runtimeClassName",
+    "schedulerName",
+    "securityContext",
+    "serviceAccountName",
+    "tolerations",
+)
 _CONTAINER_FIELDS: Final = ("name", "image", "imagePullPolicy", "securityContext", "workingDir")
 
 
@@ -104,7 +113,10 @@ def _new_programs(http: HttpClient, before: Object, after: Object) -> dict[str, 
 
 
 def _trial_pod(workload: Object, programs: dict[str, str], node: str) -> Object:
+    """The trial pod. It prefers the node that has the image, and does not name it, because a tenant's pod may not."""
     spec = pod_spec_of(workload)
+    on_node = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+    preference = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": on_node}]}
     containers = [
         {key: each[key] for key in _CONTAINER_FIELDS if key in each}
         | {
@@ -123,7 +135,7 @@ def _trial_pod(workload: Object, programs: dict[str, str], node: str) -> Object:
         "spec": {key: spec[key] for key in _POD_FIELDS if key in spec}
         | {
             "containers": containers,
-            "nodeName": node,
+            "affinity": {"nodeAffinity": (at(spec, "affinity", "nodeAffinity") or {}) | preference},
             "restartPolicy": "Never",
             "activeDeadlineSeconds": _LIFETIME_SECONDS,
             "terminationGracePeriodSeconds": 1,
@@ -147,6 +159,8 @@ def _run(http: HttpClient, wanted: Object, deadline: float, stop: Event) -> dict
                 return ends
             if at(pod, "status", "phase") == "Failed":
                 raise NotRead(at(pod, "status", "message") or "the trial pod has failed")
+            if (scheduled := condition(pod, "PodScheduled")).get("reason") == "Unschedulable":
+                raise NotRead(f"no node takes the trial pod: {scheduled.get('message', '')}")
             if time.monotonic() > deadline:
                 raise NotRead("the trial pod did not end in time")
     finally:

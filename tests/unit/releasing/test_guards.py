@@ -12,9 +12,11 @@ from knarr.client.errors import Forbidden
 from knarr.conventions.image_reports import ImageReport
 from knarr.kits.objects import name_of
 from knarr.planning.errors import PlanError
+from knarr.releasing import trial_pods
 from knarr.releasing.probes import Probes, Verification
 
 from tests.support import plans
+from tests.support.polling import eventually
 from tests.unit.releasing import atomic
 from tests.unit.releasing.atomic import claim, database, image_of, settings, web
 from tests.unit.releasing.test_transaction import failure_of, release, run, unknowns_of
@@ -152,11 +154,29 @@ def test_a_volume_of_the_image_stops_a_user_who_may_not_ask_its_node_for_data(cl
     assert as_user("nodes", [web(3)])[0] == 0
 
 
-def test_a_refused_trial_of_a_command_stops_the_release(client, monkeypatch):
+@pytest.fixture
+def with_trials(client, monkeypatch):
+    """A workload that stops first. A hollow pod would get no trial, and its own trial would never end."""
     plans.skip_plans(monkeypatch)
     release(client, web(1, spec=RECREATE))
-    monkeypatch.setattr("knarr.releasing.trial_pods._try_workload", Mock(side_effect=Forbidden(403, "", "no quota")))
-    assert failure_of(client, web(2, spec=RECREATE)).message.endswith("has its command: no quota")
+    ended = [{"name": "app", "state": {"terminated": {"exitCode": 0}}}]
+    monkeypatch.setattr(trial_pods, "container_statuses", lambda pod: ended if pod["spec"].get("nodeName") else [])
+
+
+def test_a_trial_of_a_command_that_cannot_run_stops_the_release(client, with_trials):
+    nowhere = web(2, spec=RECREATE, container={"command": ["serve"]}, nodeSelector={"disk": "none"})
+    assert "has its command: no node takes the trial pod" in failure_of(client, nowhere).message
+    quota = plans.core("ResourceQuota", "full", spec={"hard": {"pods": "1"}})
+    client.apply(quota)
+    eventually(lambda: client.get("resourcequota/full").get("status", {}).get("used"))
+    assert "quota" in failure_of(client, web(2, spec=RECREATE, container={"command": ["serve"]})).message
+
+
+def test_the_trial_pod_names_no_node_because_a_tenant_may_not(client, with_trials, monkeypatch):
+    monkeypatch.setattr(trial_pods, "_run", run_trial := Mock(wraps=trial_pods._run))
+    release(client, web(2, spec=RECREATE, container={"command": ["serve"]}))
+    assert "nodeName" not in run_trial.call_args.args[1]["spec"]
+    assert image_of(client) == "app:2"
 
 
 def test_an_entrance_that_could_not_be_tried_is_no_success(client, monkeypatch):
