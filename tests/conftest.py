@@ -56,6 +56,14 @@ def real_time() -> Iterator[None]:
     assert clock.offset_seconds() == before, "a test that advances the clock needs @in_own_process"
 
 
+@pytest.fixture(scope="session", autouse=True)
+def own_state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Commands note themselves there for `knarr undo`, and must not push out the notes of whoever runs the tests."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield
+
+
 @pytest.fixture(scope="session")
 def fork_server(tmp_path_factory: pytest.TempPathFactory, worker_id: str) -> Iterator[forked_commands.ForkServer]:
     used_verbs = None
