@@ -8,6 +8,8 @@ from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
+from knarr import Cluster
+from knarr.admission import configured_plugins
 from knarr.cli.plan_commands import run as plan_command
 from knarr.cli.root import root
 from knarr.client import HttpClient, load_kubeconfig, resources
@@ -373,6 +375,16 @@ def test_a_server_that_ignores_the_annotation_is_refused(knarr_cluster, admin, m
 def test_a_guard_that_is_not_in_force_is_reported(knarr_cluster, monkeypatch):
     monkeypatch.setattr(objects, "policies", lambda _: [])
     assert "does not enforce the policy for pods" in refusal_of(knarr_cluster, "lax")
+
+
+def test_a_runtime_class_that_is_exempt_from_pod_security_is_reported(monkeypatch):
+    plugins = configured_plugins({"PodSecurity": {"exemptions": {"runtimeClasses": ["sandbox"]}}})
+    monkeypatch.setattr("knarr.apiserver.server.configured_plugins", lambda _: plugins)
+    with Cluster() as cluster:
+        for name in ("ordinary", "sandbox"):
+            runtime_class = plans.core("RuntimeClass", name, handler=name)
+            cluster.client.create(runtime_class | {"apiVersion": resources.RUNTIME_CLASSES.api_version})
+        assert "the RuntimeClass sandbox, which is exempt" in refusal_of(cluster, "lax")
 
 
 def test_the_default_priority_class_is_allowed(admin, alice):
