@@ -44,7 +44,7 @@ def test_a_project_runs_fails_with_its_cause_and_keeps_its_volume(real, tmp_path
     assert done.code == 1 and "my_store  unchanged" in done.err, done.err
     assert "Job shop/reader is unhealthy" in done.err and "use `knarr undo " in done.err, done.err
     cause = "error: compose.yaml, line 8: reader exited with code 3\n"
-    assert f"{cause}It was not taken back, because reader has run" in done.err, done.err
+    assert f"{cause}  It was not taken back, because reader has run" in done.err, done.err
 
     done = compose("down")
     assert done.out == "shop is down; its volumes stay: files\n", done.err
