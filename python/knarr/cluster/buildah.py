@@ -55,7 +55,7 @@ def prepare(arguments: Sequence[str], scratch: Path) -> Invocation:
     file = arguments[0].removeprefix("--file=")
     # Use --pull=always, because buildah's plain --pull (its default) does not update a local base image.
     rest = ["--pull=always" if each == "--pull" else each for each in arguments[1:]]
-    text = "" if file == "-" else read_file(file).decode(errors="surrogateescape")
+    text = read_file(file).decode(errors="surrogateescape")
     plain = text
     for flag in _SPEED_FLAGS:
         plain = flag.sub(r"\1", plain)

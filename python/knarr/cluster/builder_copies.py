@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from knarr.cluster.config import Config
 from knarr.cluster.image_users import repository_of
 from knarr.cluster.images import list_images
+from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 from knarr.containerd import full_name
 from knarr.kits.system.paths import write_atomic
@@ -66,6 +67,19 @@ def _remove(copy: _Copy) -> None:
     names = names_by_id(copy.builder).get(copy.id)
     if names is not None and (copy.name in names or not names):
         _run(*copy.builder, "rmi", copy.name if names else copy.id)
+
+
+def id_of(builder: Sequence[str], name: str) -> str:
+    """The id of the builder's image of this full name, or "". Raises Refusal."""
+    try:
+        return next((image_id for image_id, names in names_by_id(builder).items() if name in names), "")
+    except subprocess.CalledProcessError as error:
+        raise Refusal(f"{builder[0]} cannot list its images: {error.stderr.strip()}") from None
+
+
+def is_recorded(config: Config, builder: tuple[str, ...], name: str, image_id: str) -> bool:
+    """Whether knarr has put this image into the builder."""
+    return _Copy(builder, name, image_id) in _read(config)
 
 
 def names_by_id(builder: Sequence[str]) -> dict[str, set[str]]:

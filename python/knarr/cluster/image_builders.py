@@ -12,7 +12,8 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
@@ -21,13 +22,14 @@ from knarr.agent.errors import AgentError
 from knarr.agent.images.lazy_store import opened
 from knarr.agent.images.store import DockerStore
 from knarr.agent.runtime.docker.engine import SOCKET, Engine
-from knarr.cluster import buildah, builder_copies
+from knarr.cluster import base_images, buildah, builder_copies
 from knarr.cluster.config import Config
 from knarr.cluster.image_users import repository_of
-from knarr.cluster.images import list_images, load, require_image_store, translate_errors
+from knarr.cluster.images import list_images, load, require_image_store, save_archive, translate_errors
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 from knarr.containerd import full_name
+from knarr.kits.system.bounded_read import read_file, read_stdin
 from knarr.kits.text.image_references import is_reference
 from knarr.kits.text.printing import echo
 
@@ -65,9 +67,7 @@ async def _export_image(endpoint: str, name: str, archive: Path) -> None:
     await wait_for_engine(endpoint, DOCKER_SECONDS)
     async with opened(lambda: DockerStore(Engine(endpoint))) as store:
         await store.image_id(name)  # This raises a clear error if the image does not exist.
-        with await asyncio.to_thread(archive.open, "wb") as file:
-            async for piece in store.export(name):
-                await asyncio.to_thread(file.write, piece)
+        await save_archive(store, name, archive)
 
 
 class Recipe(NamedTuple):
@@ -100,7 +100,7 @@ class Recipe(NamedTuple):
 def build(config: Config, recipe: Recipe, name: str, nodes: Sequence[str], say: Say) -> None:
     """Build an image with the local Docker or buildah, and load it onto the nodes. Raises Refusal."""
     require_image_store(config)
-    arguments = recipe.command_line()
+    recipe.command_line()  # Report a missing Dockerfile before a missing builder.
     if not is_reference(name) or "@" in name:
         raise Refusal(f"{name!r} is not a name for an image", "write NAME:TAG with a lowercase name, such as web:1")
     for unset in (each for each in recipe.arguments if "=" not in each and each not in os.environ):
@@ -108,12 +108,30 @@ def build(config: Config, recipe: Recipe, name: str, nodes: Sequence[str], say: 
     builder = _find_builder(config)
     # Use the full name. With a short one, buildah would prepend `localhost/`, and Docker would export all tags.
     name = full_name(name)
-    if builder == BUILDAH:
-        with tempfile.TemporaryDirectory() as scratch:
-            _run_buildah(buildah.prepare(arguments, Path(scratch)), buildah.DOCKER_FORMAT, "--tag", name)
-    else:
-        _run_builder(*builder, "build", "--tag", name, *arguments)
+    with _prepared(config, builder, recipe, say) as (arguments, scratch):
+        if builder == BUILDAH:
+            _run_buildah(buildah.prepare(arguments, scratch), buildah.DOCKER_FORMAT, "--tag", name)
+        else:
+            _run_builder(*builder, "build", "--tag", name, *arguments)
     _load_built(config, builder, name, nodes, say)
+
+
+@contextmanager
+def _prepared(config: Config, builder: tuple[str, ...], recipe: Recipe, say: Say) -> Iterator[tuple[list[str], Path]]:
+    """Give the builder the loaded base images. Yields the build's arguments and a scratch directory. Raises Refusal."""
+    with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as folder:
+        scratch = Path(folder)
+        if recipe.file == "-":
+            (scratch / "stdin").write_bytes(read_stdin())
+            recipe = recipe._replace(file=str(scratch / "stdin"))
+        arguments = recipe.command_line()
+        dockerfile = read_file(arguments[0].removeprefix("--file=")).decode("utf-8-sig", errors="replace")
+        given = [f"{each}={os.environ[each]}" if each in os.environ else each for each in recipe.arguments]
+        loaded = base_images.supply(config, builder, base_images.base_names(dockerfile, given), scratch, say)
+        if loaded and "--pull" in recipe.flags:
+            hint = "remove `pull` from the build, or let `knarr image remove` give the name back to its registry"
+            raise Refusal(f"the build would ask a registry for the loaded image {loaded[0]}", hint)
+        yield arguments, scratch
 
 
 def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str:
@@ -125,26 +143,29 @@ def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str
         raise Refusal(f"{name!r} is not a name for an image", "write a lowercase name, such as web")
     builder = _find_builder(config)
     repository = repository_of(name)
-    if builder == BUILDAH:
-        with tempfile.TemporaryDirectory() as scratch:
-            id_file = Path(scratch) / "id"
-            arguments = recipe.command_line()
+    with _prepared(config, builder, recipe, say) as (arguments, scratch):
+        if builder == BUILDAH:
+            id_file = scratch / "id"
             arguments.insert(1, f"--iidfile={id_file}")
-            _build_repeatably_with_buildah(buildah.prepare(arguments, Path(scratch)), say)
+            _build_repeatably_with_buildah(buildah.prepare(arguments, scratch), say)
             tagged = _tag_with_id(builder, id_file.read_text(), repository)
-    else:
-        # Find the image by a name. Before 0.36, buildx's --iidfile has an id that the containerd image store lacks.
-        temporary = f"knarr.invalid/build:{secrets.token_hex(8)}"
-        _run_builder(*builder, "build", "--tag", temporary, *recipe.command_line())
-        try:
-            with translate_errors():
-                image_id = asyncio.run(_docker_image_id(local_docker_endpoint(config), temporary))
-            tagged = _tag_with_id(builder, image_id, repository)
-        finally:
-            _run_builder(*builder, "rmi", temporary)
+        else:
+            tagged = _build_with_docker(config, builder, arguments, repository)
     if not any(each.entry.name == tagged and each.there >= each.wanted for each in list_images(config)):
         _load_built(config, builder, tagged, (), say, is_for_release=True)
     return tagged.removeprefix("docker.io/library/")
+
+
+def _build_with_docker(config: Config, builder: tuple[str, ...], arguments: Sequence[str], repository: str) -> str:
+    # Find the image by a name. Before 0.36, buildx's --iidfile has an id that the containerd image store lacks.
+    temporary = f"knarr.invalid/build:{secrets.token_hex(8)}"
+    _run_builder(*builder, "build", "--tag", temporary, *arguments)
+    try:
+        with translate_errors():
+            image_id = asyncio.run(_docker_image_id(local_docker_endpoint(config), temporary))
+        return _tag_with_id(builder, image_id, repository)
+    finally:
+        _run_builder(*builder, "rmi", temporary)
 
 
 def _tag_with_id(builder: tuple[str, ...], image_id: str, repository: str) -> str:

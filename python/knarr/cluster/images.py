@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from knarr.agent import AgentError, node_config
 from knarr.agent.images.image_list import Entry, ImageList, entries
-from knarr.agent.images.store import store_of
+from knarr.agent.images.store import ImageStore, store_of
 from knarr.agent.images.sync_status import LASTING_SECONDS, Transfer, transfers_of
 from knarr.agent.node.image_status import reports_image
 from knarr.client import AlreadyExists, ApiError, Conflict, HttpClient, NotFound, load_kubeconfig
@@ -90,6 +90,12 @@ async def _load(
     if others := ", ".join(sorted(digests.keys() - tagged.keys())):
         hint = "save the image as NAME:TAG, with a lowercase name and no digest"
         raise Refusal(f"{others} was loaded on this node only: other nodes fetch images by a valid tag", hint)
+
+
+async def save_archive(store: ImageStore, name: str, archive: Path) -> None:
+    with await asyncio.to_thread(archive.open, "wb") as file:
+        async for piece in store.export(name):
+            await asyncio.to_thread(file.write, piece)
 
 
 async def distribute(config: Config, new_entries: list[Entry], say: Say, *, waits: bool = True) -> None:

@@ -144,4 +144,13 @@ def test_a_tag_that_was_built_again_is_named_by_build_and_why(client, cluster, i
     cluster.ok("rollout", "restart", "deployment/web", "-n", "rebuilt")
     explained(client, "rebuilt", "deployment/web", "", status="healthy")
     assert cluster.ok("exec", "-n", "rebuilt", "deployment/web", "--", "sh", "-c", "echo $V") == "2\n"
-    image("remove", "rebuilt:1")
+
+    # The builder gets a loaded base image from the node, and not from a registry.
+    subprocess.run(["docker", "--host", shared().endpoint, "rmi", "rebuilt:1"], check=True, capture_output=True)
+    (tmp_path / "Dockerfile").write_text("FROM rebuilt:1\nENV W=3\n")
+    image("build", tmp_path, "-t", "derived:1")
+    variables = cluster.ok(
+        "run", "derived", "-n", "rebuilt", "--image=derived:1", "--restart=Never", "-iq", "--", "env"
+    )
+    assert {"V=2", "W=3"} <= set(variables.split())
+    image("remove", "rebuilt:1", "derived:1")
