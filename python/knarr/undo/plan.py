@@ -33,6 +33,7 @@ class Note:
     hint: str = ""
     key: Key | None = None  # the object that the note is about
     is_firm: bool = False  # This refusal stops even a partial undo.
+    is_for_good: bool = False  # The note warns of deleted data that no bin keeps.
     is_uncertain: bool = False  # The note warns of deleted data, and it is not known whether a bin keeps that.
 
     def lines(self, label: str) -> list[str]:

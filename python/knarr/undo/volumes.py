@@ -251,12 +251,11 @@ def reclaim_loss(facts: Facts, step: Step) -> Note | None:
 
 def _loss_note(facts: Facts, what: str, key: Key, volume: Object) -> Note:
     if problem := facts.bin_problems.get(name_of(volume)):
-        text = f"{what}; {problem}"
-    elif _goes_to_bin(volume):
-        text = f"{what} and its data, which stays in the bin for a limited time"
-    else:
-        text = f"{what} and its data FOR GOOD"
-    return Note(text, key=key, is_uncertain=problem is not None and problem.cause == "unknown")
+        is_uncertain = problem.cause == "unknown"
+        return Note(f"{what}; {problem}", key=key, is_for_good=not is_uncertain, is_uncertain=is_uncertain)
+    if _goes_to_bin(volume):
+        return Note(f"{what} and its data, which stays in the bin for a limited time", key=key)
+    return Note(f"{what} and its data FOR GOOD", key=key, is_for_good=True)
 
 
 def former_data_hint(facts: Facts, claim: Key, former: Object) -> str:

@@ -127,7 +127,9 @@ def test_only_a_volume_without_a_bin_is_retained_while_the_undo_waits() -> None:
     ],
 )
 def test_the_deletion_of_a_claim_says_what_happens_to_its_data(volumes: Any, expected: list[str]) -> None:
-    check(Story().write("ann", None, CLAIM).plan(volumes=volumes), "delete PersistentVolumeClaim", *expected)
+    plan = Story().write("ann", None, CLAIM).plan(volumes=volumes)
+    check(plan, "delete PersistentVolumeClaim", *expected)
+    assert any(each.is_for_good for each in plan.dangers) == (expected == ["and its data FOR GOOD"])
 
 
 @pytest.mark.parametrize(
