@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
@@ -18,13 +18,14 @@ from knarr.conventions.faults import ObjectRef
 from knarr.kits.objects import at
 from knarr.releasing import going_back
 from knarr.releasing.change import TIMEOUT_SECONDS, Change, Options
-from knarr.releasing.earlier_runs import EarlierRuns, requests_of
+from knarr.releasing.earlier_runs import EarlierRuns, requests_of, whole_request
 from knarr.releasing.errors import ReleaseFailed, Superseded
 from knarr.releasing.failure import retry_hint
 from knarr.releasing.records import Record, Turn
+from knarr.releasing.rollouts import Rollout
 from knarr.undo.objects import undone_entry
 
-#: A release that was interrupted in its final watch counts as successful after this time.
+#: After this time, a release that was left behind counts as successful if it got to its final watch, or works.
 _PROVEN_SECONDS: Final = 3600.0
 
 
@@ -70,6 +71,7 @@ class Release:
         self._changes: Sequence[Edit] = ()
         self._awaited = ""
         self._was_interrupted = False
+        self._left_at = 0.0
 
     @property
     def entry(self) -> str:
@@ -86,8 +88,30 @@ class Release:
         )
 
     def start_afresh(self) -> None:
-        """Forget the earlier release, which has been taken back."""
+        """Forget the earlier release, which has been taken back or is to stay."""
         self.turn.record = self._fresh
+        self._changes = ()
+        self._was_interrupted = False
+
+    def keep_earlier_if_it_works(self, change: Change, workloads: Mapping[ObjectRef, Rollout | None]) -> None:
+        """Begin a new release instead of continuing another one whose workloads work by now.
+
+        A failure would otherwise take back both. That is right only if it leads to a version that worked a moment ago.
+        workloads: those of `change`, with None for a missing one.
+        """
+        record = self.turn.record
+        is_recent = time.time() - self._left_at <= _PROVEN_SECONDS
+        if record.stage == "preparing" or (record.working and is_recent):
+            return
+        earlier = self.earlier_runs(change)
+        for ref, rollout in workloads.items():
+            works = rollout is not None and rollout.is_steady and not earlier.owes_pods(ref, rollout.workload)
+            if str(ref) in record.started and not works:
+                return
+        if record.request != whole_request(change.command, change.wanted(), record.session):
+            kept = self.entry
+            self.start_afresh()
+            self.options.say(f"{kept} works by now, and stays; starting the release {self.entry}")
 
     def take_turn(self) -> None:
         if left := self.turn.take(self._wait_for_turn):
@@ -100,6 +124,7 @@ class Release:
     def _take_over(self, left: Record) -> Record:
         """The record with which this command goes on, given that of an earlier command."""
         fresh = self._fresh
+        self._left_at = left.renewed
         entry = entry_of(left.user, left.session)
         changes = going_back.entry_changes(self.http, entry)
         edits = going_back.later_edits(self.http, changes or ())

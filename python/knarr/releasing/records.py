@@ -76,6 +76,7 @@ class Record:
     started: the workloads to which the release has given new pods.
     claims: the claims that existed before the release, as NAMESPACE/NAME; None if they could not be listed.
     hold: why a rollback is not safe; "" if it is safe.
+    request: a digest of the command and its objects.
     notes: see earlier_runs.py.
     restart_time: what a restart of a proxy writes into its template. So a repeated restart changes nothing.
     """
@@ -89,6 +90,7 @@ class Record:
     started: list[str] = field(default_factory=list)
     claims: list[str] | None = None
     hold: str = ""
+    request: str = ""
     notes: dict[str, Note] = field(default_factory=dict)
     restart_time: str = ""
     way_back: WayBack = field(default_factory=WayBack)
@@ -278,6 +280,7 @@ def _record_in(lease: Object) -> Record:
                 session=session,
                 stage=stage,
                 answers=answers,
+                request=str(rest.get("request", "")),
                 working=list(map(str, working)),
                 started=list(map(str, started)),
                 hold=hold,

@@ -16,14 +16,14 @@ from knarr.client.command_headers import one_command
 from knarr.client.errors import Forbidden
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish
-from knarr.conventions.faults import ObjectRef
+from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.kits.objects import Object, has_ended, namespaced_name, uid_of
 from knarr.kits.text.wording import format_names
 from knarr.planning.report import Unknown
 from knarr.planning.writes import Write
 from knarr.releasing.beginning import Release, begin
 from knarr.releasing.change import Change, Options
-from knarr.releasing.earlier_runs import EarlierRuns
+from knarr.releasing.earlier_runs import EarlierRuns, whole_request
 from knarr.releasing.errors import ReleaseUnverified, Superseded
 from knarr.releasing.failure import Failure
 from knarr.releasing.manifests import ManifestChange
@@ -137,6 +137,9 @@ class _Transaction:
             self._writes = _read_writes(self._http, self._change, self._begun.earlier_runs(self._change))
             self._failure().finish_earlier_rollback(self._entry, self._begun.not_taken_back)
             self._begun.start_afresh()
+        elif self._turn.record.stage != "preparing":
+            refs = map(ref_of, filter(runs_now, self._change.wanted()))
+            self._begun.keep_earlier_if_it_works(self._change, {ref: read_rollout(self._http, ref) for ref in refs})
         self._earlier = self._begun.earlier_runs(self._change)
         self._writes = _read_writes(self._http, self._change, self._earlier)
         return self._release(self._read_workloads())
@@ -197,6 +200,7 @@ class _Transaction:
         rest = self._remaining_writes
         reloading = set(map(ref_of_write, readers(rest, are_restarted=True)))
         record.notes = self._earlier.notes_for(self._writes, reloading)
+        record.request = whole_request(self._change.command, self._change.wanted(), record.session)
         if not record.restart_time or any(
             runs_now(x.after) and (is_new(x) or has_new_template(x)) for x in rest if x.after
         ):

@@ -15,7 +15,9 @@ from unittest.mock import Mock
 
 import pytest
 from knarr.client.wire import Blocking
-from knarr.releasing import ReleaseFailed, records
+from knarr.conventions.faults import ref_of
+from knarr.releasing import ReleaseFailed, beginning, records
+from knarr.releasing.rollouts import read_rollout
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
 
@@ -106,6 +108,22 @@ def test_after_a_cut_a_failure_goes_back_to_what_worked(cluster: Cluster, client
             client.apply(broken(3), atomic=True, watch=100)
         assert (caught.value.state, state(client)) == ("taken-back", ("1", "app:1", "None")), writes
     assert writes > 6
+
+
+@pytest.mark.parametrize("is_first", [True, False], ids=["first", "old"])
+def test_a_cut_release_that_works_by_now_outlasts_the_failure_of_the_next(
+    cluster: Cluster, client: SyncClient, monkeypatch: pytest.MonkeyPatch, is_first: bool
+) -> None:
+    if not is_first:
+        client.apply(version(1), atomic=True, watch=0)
+        monkeypatch.setattr(beginning, "_PROVEN_SECONDS", 0)
+    assert cut(cluster, client, version(2)[:2], 2)
+    ref = ref_of(client.get("deployment/web"))
+    eventually(lambda: read_rollout(client.http._http, ref).is_done)
+    with pytest.raises(ReleaseFailed) as caught:
+        client.apply(broken(3)[:2], atomic=True, watch=100)
+    assert (caught.value.state, image_of(client)) == ("taken-back", "app:2")
+    assert client.get("configmap/settings").data.version == "2"
 
 
 def test_after_a_cut_a_later_edit_is_not_taken_back(cluster: Cluster, client: SyncClient) -> None:
