@@ -48,6 +48,7 @@ _LONG_RUNNING: Final = (
 _CHANGING: Final = (
     *(f"compose {each}" for each in ("down", "pull", "restart", "run", "start", "stop", "up")),
     *(f"volume {each}" for each in ("discard", "move", "purge", "restore")),
+    *(f"image {each}" for each in ("build", "load", "remove")),
     *("host remove", "ingress disable", "ingress enable", "tenant"),
 )
 _KUBECTL_SUMMARIES: Final = {
@@ -95,9 +96,11 @@ class Verbs(click.Group):
             hint = "run it on a Linux host; `knarr --help` lists the commands that work here"
             raise Refusal(f"`knarr {args[0]}` needs Linux", hint)
         if args[0] not in verb_names() and not args[0].startswith("-") and not ctx.resilient_parsing:
+            from knarr.client.recent_commands import note_mistyped
             from knarr.kubectl.help import similar_commands
             from knarr.kubectl.main import command_names as kubectl_names
 
+            note_mistyped(f"knarr {args[0]}")
             synonym = _SYNONYMS.get(args[0])
             near = [synonym] if synonym else similar_commands(args[0], [*kubectl_names(), *verb_names()])
             ctx.fail(f"No such command {args[0]!r}." + (f" Did you mean {' or '.join(near)}?" if near else ""))

@@ -24,6 +24,7 @@ from knarr.kits import clock
 
 _FILE_BYTES_MAX: Final = 256 << 10  # About 1,000 commands. A larger file replaces the previous one.
 _CALLS_MAX: Final = 1000
+_ANY_ACCESS: Final = "*"
 
 #: A line has the `id` of a command, and says that the command has begun, has got a session, or is complete.
 _Line = dict[str, Any]
@@ -58,12 +59,18 @@ def noted_command(
         yield lambda: note(own | {"complete": True})
 
 
+def note_mistyped(name: str) -> None:
+    """Note a command that has failed before its cluster was known. It counts for every cluster."""
+    start = {"name": name, "time": clock.now().timestamp(), "namespace": ""}
+    _append_to_file({"id": new_session(), "access": _ANY_ACCESS} | start)
+
+
 def recent_commands(connection: Connection) -> list[RecentCommand]:
     """The commands that have used this cluster with these credentials, newest first."""
     access = _fingerprint(connection)
     commands: dict[str, RecentCommand] = {}
     for line in (*_read_files(), *_lines_of_process.copy()):
-        if line.get("access") == access:
+        if line.get("access") in (access, _ANY_ACCESS):
             commands[line["id"]] = RecentCommand(line["name"], line["time"], line["namespace"])
         elif command := commands.get(line["id"]):
             command.sessions += [line["session"]] if "session" in line else []

@@ -21,20 +21,35 @@ _READING: Final = ("apply view-last-applied", "create token", "rollout history",
 
 def noted_if_changing(session: Session, words: Sequence[str]) -> AbstractContextManager[object]:
     """Note one of kubectl's commands, unless it only reads or is a dry run. words: such as `rollout restart`."""
-    flags, name = session.flags, " ".join(words)
+    flags = session.flags
     is_dry_run = "dry-run" in flags and flags.dry_run not in ("none", "false")
     only_prints = any(each in flags and getattr(flags, each) for each in ("local", "list"))
-    if is_dry_run or only_prints or name in _READING or not (name in _CHANGING or words[0] in _CHANGING):
+    if is_dry_run or only_prints or not _is_changing(words):
         return nullcontext()
     return noted(session, words)
 
 
+def note_invalid_line(program: str, words: Sequence[str]) -> None:
+    """Note a command line that cannot be parsed, unless its command only reads."""
+    from knarr.client.recent_commands import note_mistyped
+
+    if _is_changing(words):
+        note_mistyped(" ".join([program, *words]))
+
+
+def _is_changing(words: Sequence[str]) -> bool:
+    name = " ".join(words)
+    return name not in _READING and (name in _CHANGING or words[0] in _CHANGING)
+
+
 def noted(session: Session, words: Sequence[str]) -> AbstractContextManager[object]:
     """Note a command that tries to change the session's cluster."""
-    from knarr.client.recent_commands import noted_command
+    from knarr.client.recent_commands import note_mistyped, noted_command
 
+    name = " ".join([session.program, *words])
     try:
         connection = session.connection
     except CommandError, ConfigError, InputError, OSError:
-        return nullcontext()  # There is no cluster. The command reports that, if it needs one.
-    return noted_command(connection, " ".join([session.program, *words]), session.flags.namespace, is_saved=True)
+        note_mistyped(name)
+        return nullcontext()  # The command reports the error, if it needs a cluster.
+    return noted_command(connection, name, session.flags.namespace, is_saved=True)

@@ -19,7 +19,7 @@ from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
 from knarr.kits.text.printing import echo, print_data, with_label
 from knarr.kubectl import commands, kuberc, plugins
-from knarr.kubectl.changing_commands import noted_if_changing
+from knarr.kubectl.changing_commands import note_invalid_line, noted_if_changing
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import AggregateError, CommandError, Exit, UsageError, format_for_user
 from knarr.kubectl.flags import Flag, parse
@@ -124,23 +124,28 @@ def _run(arguments: list[str], program: str, fallback: Fallback, hints: list[str
     if names_ in ([], ["create"]) and unknown == 0:
         plugins.run([*names_, *arguments])
     if package is not None and unknown is not None and (command is None or command.run is None):
+        if names_:
+            note_invalid_line(program, [*names_, arguments[unknown]])
         raise _unknown_command(arguments[unknown], path, package)
     if command is None or command.run is None:
         wanted = not arguments or any(word in ("-h", "--help") for word in arguments)
         if not wanted:
             parse([*GLOBAL, _HELP], arguments, command=" ".join(path))
         return _print_help(path, command, package)
-    line = parse([*command.flags, *GLOBAL, _HELP], arguments, command=" ".join(path))
-    if line.flags.help:
-        return _print_help(path, command, package)
-    kuberc.set_defaults(
-        line, [*command.flags, *GLOBAL], alias.options if alias else _default_options(preferences, names_)
-    )
-    line.check_required(command.flags)
-    if "kustomize" in line.flags and line.flags.kustomize:
-        from knarr.kubectl.resource.builder import use_kustomization
+    try:
+        line = parse([*command.flags, *GLOBAL, _HELP], arguments, command=" ".join(path))
+        if line.flags.help:
+            return _print_help(path, command, package)
+        defaults = alias.options if alias else _default_options(preferences, names_)
+        kuberc.set_defaults(line, [*command.flags, *GLOBAL], defaults)
+        line.check_required(command.flags)
+        if "kustomize" in line.flags and line.flags.kustomize:
+            from knarr.kubectl.resource.builder import use_kustomization
 
-        use_kustomization(line.flags)
+            use_kustomization(line.flags)
+    except CommandError:
+        note_invalid_line(program, names_)
+        raise
     session = Session(line.flags, program, fallback)
     session.hints = hints
     if "record" in line.flags and line.flags.record:

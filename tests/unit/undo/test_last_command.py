@@ -57,6 +57,11 @@ def names(client):
         'patch configmap a -p {"data":{"mode":"1"}}',
         "compose -f absent.yaml up",
         "compose up --no-such-flag",
+        "scale deployment a --replica=3",
+        "apply -f a.json --atomic --timeout 5",
+        "apply -f a.json --context typo",
+        "create confgmap b",
+        "delte configmap a",
     ],
 )
 def test_after_a_command_that_changed_nothing_the_entry_before_it_is_only_named(client, knarr, line):
