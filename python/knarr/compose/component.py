@@ -112,7 +112,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     mounts.warn_of_downtime(stops_first=bool(open_ports) and not updates.starts_first and not restarts.is_job)
     health_seconds = health.seconds_max if health else 0
 
-    lifecycle = container.hooks(keys)
+    lifecycle = container.hooks(keys, variables)
     grace_seconds = max(container.seconds(keys.get("stop_grace_period", "10s")), GRACE_SECONDS_MIN)
     if updates.starts_first and "preStop" not in lifecycle:
         lifecycle["preStop"] = {"sleep": {"seconds": DRAIN_SECONDS}}

@@ -139,8 +139,10 @@ def _report_missing_test(service: Service, is_awaited: bool, is_disabled: bool) 
         service.keys.warn("healthcheck", f"has no effect; it has no `test`, and {where}")
 
 
-def hooks(keys: Keys) -> Object:
-    lifecycle = without_empty(postStart=_hook(keys, "post_start"), preStop=_hook(keys, "pre_stop"))
+def hooks(keys: Keys, variables: Variables) -> Object:
+    lifecycle = without_empty(
+        postStart=_hook(keys, "post_start", variables), preStop=_hook(keys, "pre_stop", variables)
+    )
     signal = str(keys.get("stop_signal", "TERM")).upper().removeprefix("SIG")
     if signal in ("TERM", "15"):
         return lifecycle
@@ -151,11 +153,18 @@ def hooks(keys: Keys) -> Object:
     return lifecycle | {"preStop": {"exec": {"command": [*SHELL, f"kill -{signal} 1; while sleep 1; do :; done"]}}}
 
 
-def _hook(keys: Keys, key: str) -> Object | None:
+def _hook(keys: Keys, key: str, variables: Variables) -> Object | None:
     commands = [each.get("command") for each in keys.items(key)]
     if len(commands) > 1:
         keys.refuse(key, "can have only one command", "put them into a script")
-    return {"exec": {"command": commands[0]}} if commands else None
+    if not commands:
+        return None
+    words = commands[0] or ()
+    if not variables.has_variables(key) or all(variables.is_public(key, word) for word in words):
+        return {"exec": {"command": commands[0]}}
+    # Kubernetes expands no variables in a hook, so only a shell can take their values from the Secret.
+    names = [variables.store_in_secret(f"KNARR_{key.upper()}_{index}", word) for index, word in enumerate(words)]
+    return {"exec": {"command": [*SHELL, " ".join(["exec", *(f'"${name}"' for name in names)])]}}
 
 
 def resources(keys: Keys) -> Object:

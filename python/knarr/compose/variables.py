@@ -54,6 +54,10 @@ class Variables:
                 problem = f"the variable {name} cannot be kept in a Secret"
                 service.keys.refuse("environment", problem, "rename it, or write its value into the Compose file")
 
+    def has_variables(self, key: str) -> bool:
+        """Whether this service's `key` may have been written with variables."""
+        return "$" in json.dumps(self._service.written(key) or "$")
+
     def is_public(self, key: str, text: str) -> bool:
         """Whether `text` appears literally in the Compose file, in this service's `key` (such as `command`)."""
         if key not in self._written:
@@ -68,7 +72,7 @@ class Variables:
     def arguments(self, key: str) -> list[str]:
         """The words of `command` or `entrypoint`."""
         words: Sequence[str] = self._service.keys.get(key, ())
-        has_variables = "$" in json.dumps(self._service.written(key) or "$")
+        has_variables = self.has_variables(key)
         return [
             f"$({self.store_in_secret(f'KNARR_{key.upper()}_{index}', word)})"
             if has_variables and not self.is_public(key, word)

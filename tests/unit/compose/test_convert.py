@@ -1,6 +1,7 @@
 """Goal: each key becomes its counterpart, gets a warning, or is refused by name. Method: tables of services."""
 
 import os
+import subprocess
 
 import pytest
 from knarr.cluster.refusal import Refusal
@@ -240,6 +241,17 @@ def test_what_comes_from_variables_stands_only_in_secrets():
         "KNARR_COMMAND_1": "--password=hunter2",
         "KNARR_HEALTHCHECK": "ping hunter2",
     }
+
+
+@pytest.mark.parametrize(("key", "hook"), [("post_start", "postStart"), ("pre_stop", "preStop")])
+def test_a_hook_gets_the_values_of_variables_from_the_secret(key, hook):
+    written = {"web": {key: [{"command": ["login", "${PW}"]}]}}
+    converted = application({"web": {key: [{"command": ["login", "hunter2"]}]}}, written=written)
+    command = converted.components[0].container["lifecycle"][hook]["exec"]["command"]
+    [secret] = [each for each in yaml_load_all(manifests(converted, "shop")) if "hunter2" in str(each)]
+    assert secret["kind"] == "Secret"
+    words = command[-1].replace("exec", "printf '%s,'")
+    assert subprocess.check_output([*command[:-1], words], env=secret["stringData"]) == b"login,hunter2,"
 
 
 @pytest.mark.parametrize(
