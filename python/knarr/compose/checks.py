@@ -12,6 +12,7 @@ from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
 from knarr.compose.component import Component
 from knarr.compose.convert import Application
+from knarr.compose.deleted_volumes import undo_hint
 from knarr.compose.names import PART_OF, reference_to
 from knarr.compose.removal import CLAIM
 from knarr.compose.stored import MANAGED, Stored
@@ -52,7 +53,7 @@ def create_namespace(stored: Stored) -> None:
 
 
 def _terminating_namespace_error(namespace: str) -> Refusal:
-    hint = "wait until it is gone. If the deletion was a mistake, run `knarr undo` before the next `up`"
+    hint = f"wait until it is gone. {undo_hint(namespace)}"
     return Refusal(f"the namespace {namespace} is being deleted", hint)
 
 

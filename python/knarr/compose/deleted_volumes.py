@@ -44,6 +44,11 @@ def find(client: HttpClient, namespace: str, new_claims: Sequence[str]) -> Delet
     return Deleted(volumes, [f"{question}: node {each} does not list its bin" for each in answer["unreadNodes"]])
 
 
+def undo_hint(namespace: str) -> str:
+    """A plain `knarr undo` would not do, because the refused `up` is the last command."""
+    return f"To get its data back, run `knarr undo ID` with the deletion's id in `knarr history namespace/{namespace}`"
+
+
 def objections(
     deleted: Deleted, namespace: str, new_claims: Sequence[str], used: Collection[str], *, has_namespace: bool
 ) -> dict[str, str]:
@@ -65,7 +70,7 @@ def objections(
             restore = f"knarr volume restore {namespace}/{name}"
             texts[name] = f"{_WITH_NAMESPACE}, and the bin does not have its data. `{restore}` looks for a backup"
         elif volume.deleted_with == "namespace" and not has_namespace:
-            texts[name] = f"{_WITH_NAMESPACE}. `knarr undo` brings its data back"
+            texts[name] = f"{_WITH_NAMESPACE}. {undo_hint(namespace)}"
         else:
             restore = f"knarr volume restore {namespace}/{name} --from bin"
             texts[name] = f"it would start empty, although the bin has its data. `{restore}` brings that back"

@@ -45,7 +45,7 @@ def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namesp
         checks.create_namespace(session.stored)
     fill_bin(monkeypatch, session, "deleted")
     if not has_namespace:
-        with pytest.raises(ReleaseFailed, match=r"^the volume data: it would start empty.*`knarr undo`") as refusal:
+        with pytest.raises(ReleaseFailed, match=r"^the volume data: it would start empty.*`knarr undo ID`") as refusal:
             session.up(services)
         assert refusal.value.hint == "nothing was changed; if you mean this, accept it with --accept data-hidden"
         assert not checks.has_namespace(session.stored)
