@@ -12,7 +12,7 @@ from knarr.conventions.release_gate import GATE
 from knarr.kits.objects import Object
 
 _NOISY_METADATA: Final = frozenset({"managedFields", "resourceVersion", "generation", "uid", "creationTimestamp"})
-_LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 #: The merge keys of Kubernetes' lists. The first key that tells all items of a list apart is used.
 _MERGE_KEYS: Final = ("mountPath", "devicePath", "containerPort", "name", "port", "type", "ip", "topologyKey", "key")
 _PLAIN_KEY: Final = re.compile(r"[\w-]+", re.ASCII)
@@ -41,7 +41,7 @@ def without_noise(item: Object, *, status: bool = False) -> Object:
     kept = {name: value for name, value in item.items() if name not in left_out}
     metadata = {name: value for name, value in item.get("metadata", {}).items() if name not in _NOISY_METADATA}
     annotations = dict(metadata.pop("annotations", None) or {})
-    annotations.pop(_LAST_APPLIED, None)
+    annotations.pop(LAST_APPLIED, None)
     annotations.pop(GATE, None)
     if annotations:
         metadata["annotations"] = annotations

@@ -252,6 +252,7 @@ def _erase(session: Session, request: _Request, filters: Filters) -> None:
         if sys.stdin is None or not sys.stdin.isatty():
             raise Refusal(f"{subject} was not erased, because there is no terminal to ask on", "add --yes")
         click.confirm(f"Erase {subject}? Its changes can then no longer be shown or undone.", abort=True, err=True)
+    in_object = _copies_in_object(session, filters)
     session.http.timeout_seconds = max(session.http.timeout_seconds, _ERASE_SECONDS_MAX)
     masters = session.finish(
         erase_history(
@@ -263,10 +264,30 @@ def _erase(session: Session, request: _Request, filters: Filters) -> None:
         )
     )
     others = dict.fromkeys(copy for each in masters or () for copy in each["otherCopies"])
-    for copy in ("cluster snapshots from before now, which `knarr snapshot list` shows", *others):
+    snapshots = "cluster snapshots from before now, which `knarr snapshot list` shows"
+    for copy in (*in_object, snapshots, *others):
         session.warn(f"not erased: {copy}")
     _require_complete_erasure(subject, masters)
     session.say(f"Erased {subject}.")
+
+
+def _copies_in_object(session: Session, filters: Filters) -> list[str]:
+    """Describes the earlier values that the live object itself still has."""
+    from knarr.client.errors import Forbidden, InputError, NotFound
+    from knarr.client.field_diff import LAST_APPLIED
+    from knarr.client.last_applied import has_former_values
+    from knarr.kubectl.errors import CommandError
+
+    try:
+        resource = session.kind(f"{filters['resource']}.{filters['group']}".removesuffix(".")).resource
+        item = session.finish(session.http.get(resource, filters["name"], filters["namespace"] or ""))
+    except CommandError, InputError, NotFound:  # The object is gone, or even its kind.
+        return []
+    except Forbidden:
+        return ["what the object itself has, which you may not read"]
+    if not has_former_values(item):
+        return []
+    return [f"the earlier values in the annotation {LAST_APPLIED}. Apply a corrected manifest, and erase again"]
 
 
 def _require_complete_erasure(subject: str, masters: list[Object] | None) -> None:
