@@ -108,6 +108,11 @@ def test_damage_is_noticed_before_anything_changes(config: Config, tmp_path: Pat
             assert not (tmp_path / "new").exists()
 
 
+def test_an_endless_file_is_not_a_snapshot(tmp_path: Path) -> None:
+    with pytest.raises(Refusal, match="is not a snapshot"):
+        restore(Path("/dev/zero"), tmp_path / "new", IDENTITY)
+
+
 def test_an_encrypted_backup_needs_one_of_its_keys(config: Config, tmp_path: Path) -> None:
     other = snapshots.create_key(tmp_path / "key")
     file = Path(backups.create_backup(dataclasses.replace(config, snapshot_recipients=(RECIPIENT, other))).path)

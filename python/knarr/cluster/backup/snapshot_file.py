@@ -95,8 +95,8 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
                     elif content is not None and member.size <= MEMBER_BYTES_MAX:
                         files[member.name] = content.read()
                         digests[member.name] = hashlib.sha256(files[member.name]).hexdigest()
-            while plain.read(1 << 20):
-                pass
+            if len(plain.read(MEMBER_BYTES_MAX)) == MEMBER_BYTES_MAX:  # Reading to the end authenticates the file.
+                raise tarfile.ReadError("data follows the end of the archive")
     except age.DamagedFile as cause:
         raise damaged_snapshot_error(file, str(cause)) from None
     except (tarfile.TarError, zlib.error, EOFError) as cause:
