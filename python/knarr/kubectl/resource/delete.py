@@ -12,6 +12,7 @@ from http import HTTPStatus
 from typing import Final
 
 from knarr.client.errors import ApiError, Forbidden
+from knarr.kits.text.printing import escape_line
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN_SUFFIXES, dry_run_mode
@@ -94,7 +95,7 @@ def delete_objects(
         try:
             if how.dry != "client":
                 uid = delete_object(session, place, how)
-            session.say(deleted_message(place, how))
+            session.say(escape_line(deleted_message(place, how)))
         except (ApiError, CommandError) as error:
             errors.append(with_source(error, "deleting", source))
         found.append((place, uid))
