@@ -8,6 +8,7 @@ import re
 import shlex
 import subprocess
 from collections.abc import Iterable
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -39,8 +40,8 @@ def base_names(dockerfile: str, arguments: Iterable[str]) -> list[str]:
 
     for line in _CONTINUATION.sub(" ", dockerfile).splitlines():
         instruction, *words = line.split() or [""]
-        flags = [each for each in words if each.startswith("--")]
-        match instruction.upper(), [each for each in words if not each.startswith("--")]:
+        flags = list(takewhile(lambda word: word.startswith("--"), words))
+        match instruction.upper(), words[len(flags) :]:
             case "ARG", declarations:
                 for name, _, default in (each.partition("=") for each in declarations):
                     variables.setdefault(name, given.get(name, expand(default)))
