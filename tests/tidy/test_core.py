@@ -61,6 +61,8 @@ IMPORTERS = {
     "cluster/store_copy.py": "the stores between which a cluster moves",
     "cluster/backup/snapshot_file.py": "the store that a snapshot becomes",
     "cluster/settings/store_settings.py": "the check of an external etcd",
+    "apiserver/routes/deleted_volumes.py": "the history, for claims that were deleted",
+    "agent/log_store/gaps.py": "the log store, to record lost lines",
     "codec.py": "the codecs, for everybody",
     "kits/cron.py": "the reader of cron schedules",
     "controllers/runtime": "views",

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.kits.system.paths import make_directory
-from knarr.kits.system.presence import glob, is_dir
+from knarr.kits.system.presence import exists, glob, is_dir
 
 #: The delay before a compaction. It gives requests and watches time to get past the revision that will be compacted.
 COMPACTION_GRACE_SECONDS: Final = 1.0
@@ -26,7 +26,7 @@ _old_histories_lock: Final = threading.Lock()
 
 def old_stores(data_dir: Path) -> list[Path]:
     """The stores that were kept as a way back. That of a master on etcd has no data, and is left out."""
-    return [each for each in _find(data_dir, _OLD_STORES) if not (each / "external").exists()]
+    return [each for each in _find(data_dir, _OLD_STORES) if not exists(each / "external")]
 
 
 def snapshots(data_dir: Path) -> list[Path]:

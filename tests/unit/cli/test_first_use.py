@@ -164,7 +164,7 @@ async def test_a_build_advises_no_restart_of_a_pod_that_could_not_start_again():
 def test_buildah_gets_the_flags_and_the_full_name_or_is_asked_for(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
-    for name in ("require_image_store", "load", "_run_builder", "builder_copies"):
+    for name in ("require_image_store", "load", "_run_builder", "builder_copies", "base_images"):
         monkeypatch.setattr(image_builders, name, Mock())
     arguments = (
         Mock(data_dir=tmp_path),

@@ -282,7 +282,7 @@ def test_what_users_write_cannot_reach_the_terminal_or_the_command():
     hostile = edit(-1, "Deployment web", {"spec": {"\x1b[2J": "\x07"}}, user="\x1b]0;", command="a\nb", entry="1; rm")
     report = ApiWithHistory(with_owners(broken_pod()), [hostile]).why(resources.PODS, "p")
     assert all(line.isprintable() for line in str(report).split("\n"))
-    assert "with a b" in str(report) and "knarr undo" not in str(report)
+    assert r"with a\nb" in str(report) and "knarr undo" not in str(report)
 
 
 @pytest.mark.parametrize(("gap", "is_noted"), [((-20, -10), True), ((-90, -70), False), ((10, 20), False)])

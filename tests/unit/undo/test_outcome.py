@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from knarr.client.command_headers import one_command
 from knarr.client.errors import ConnectionFailed, Forbidden
+from knarr.client.resources import CONFIG_MAPS
 from knarr.client.wire import finish
 from knarr.conventions import volume_tasks
 from knarr.sdk.sync import SyncClient
@@ -196,7 +197,8 @@ def test_a_restore_counts_as_a_change_in_its_claims_namespace(client, operation,
     client.create(config_map("a"))
     task = volume_tasks.new_task({"operation": operation, "claims": [f"{client.namespace if is_own else 'other'}/a"]})
     with one_command("knarr volume", is_separate=True):
-        client.delete(client.create(task, namespace=volume_tasks.NAMESPACE))
+        made = finish(client.http._http.create(CONFIG_MAPS, task, volume_tasks.NAMESPACE))
+        finish(client.http._http.delete(CONFIG_MAPS, made["metadata"]["name"], volume_tasks.NAMESPACE))
     plan = finish(undo(client.http._http, Request(namespace=client.namespace, seconds=60)))
     assert bool(plan.steps) != is_last
 

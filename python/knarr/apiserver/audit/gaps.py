@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.kits.system.paths import make_directory, write_atomic
+from knarr.kits.system.presence import exists
 from knarr.kits.text.timestamps import format_micro_time
 
 log = logging.getLogger("knarr.apiserver")
@@ -36,7 +37,7 @@ class GapRecord:
         if self._file is None:
             return
         try:
-            if self._file.exists():
+            if exists(self._file):
                 self._complete_until = self._file.stat().st_mtime
                 self._is_count_unknown = True
                 self.before_start = self._period()

@@ -150,6 +150,9 @@ def test_an_etcd_is_tried_by_masters_and_passed_on_to_new_ones(config, tmp_path,
     assert not refusal(store_settings.check_etcd, replace(config, role="node"))
     assert refusal(store_settings.check_etcd, config) == "['a:1', 'b:1'] None ''"
     config.paths.pki.mkdir()
+    monkeypatch.chdir(tmp_path)
+    for name in ("ca", "crt", "key"):
+        (tmp_path / name).touch()
     with_tls = replace(config, store_ca="ca", store_cert="crt", store_key="key")
     assert refusal(store_settings.check_etcd, with_tls) == "['a:1', 'b:1'] ('ca', ('crt', 'key')) 'id'"
     (tmp_path / "ca").write_text("PEM")
