@@ -250,6 +250,7 @@ class Restore:
         holder = part.plan.old_node or self._plan.node
         what = "what it had" if is_alone else f"what {part.claim} had"
         if part.claim in self._plan.forfeited:
+            await (await self._context.agent(holder)).purge({"entries": [part.replaced_id]})
             self._context.say(f"{what} is not kept, as you have accepted")
             return
         entries = (await read_node(self._client, holder, with_sizes=False))["bin"]

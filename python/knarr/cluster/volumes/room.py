@@ -4,8 +4,8 @@
     has the user accepted each of those?  no --> end with a question
     delete them, oldest first and only as many as needed, so that the node does not choose others
 
-The option `accept` lists what the user gives up: an id for each bin entry, and a claim's name for its replaced data
-on a node without a bin. Any other node keeps replaced data for at least an hour, so that needs no question.
+The option `accept` lists what the user gives up: an id for each bin entry, and a claim's name for its replaced data.
+The bin would keep replaced data for an hour even on a full disk, where no pod could start. So the task deletes it.
 """
 
 from __future__ import annotations
@@ -67,11 +67,17 @@ def forecast(report: Disks, need: Need, in_use: set[str]) -> Forecast:
     spared = {*in_use, *need.copies, *need.sources}
     sources = [each for each in report["bin"] if need.keeps_sources and each["name"] in need.sources]
     replaced = [each for each in report["volumes"] if each["name"] in need.replaced and each["is_present"]]
-    lost: set[str] = set()
+    descriptions = {each["name"]: _describe(each) for each in sources}
+    for each in replaced:
+        claim = need.replaced[each["name"]]
+        descriptions[claim] = f"the present data of claim {claim} ({_size(each)})"
+    lost = set() if report.get("has_bin", True) else set(need.replaced.values())
     for key, disk in report["disks"].items():
         amount = need.amount if key == report.get("new_disk") else Amount()
         entries = [each for each in report["bin"] if each.get("disk") == key and each["name"] not in spared]
         sizes = {each["name"]: amount_of(each) for each in (*entries, *sources) if each.get("disk") == key}
+        if need.copies:  # A node that gets no copy has as much room afterwards as before.
+            sizes |= {need.replaced[each["name"]]: amount_of(each) for each in replaced if each.get("disk") == key}
         with_margin = Amount(*(int(each * (1 + MARGIN_FRACTION)) for each in amount))
         lost.update(bin_space.lost_entries(disk, sizes, with_margin))
         # Only a disk that this task writes to counts. Any other disk loses its entries with or without the task.
@@ -82,11 +88,7 @@ def forecast(report: Disks, need: Need, in_use: set[str]) -> Forecast:
             _require_fit(disk, amount, need)
         if any(amount) or any(each.get("disk") == key for each in replaced):
             found.stays_low |= bin_space.is_low(disk, amount)
-    found.later = {each["name"]: _describe(each) for each in sources if each["name"] in lost}
-    if not report.get("has_bin", True):
-        for volume in replaced:
-            claim = need.replaced[volume["name"]]
-            found.later[claim] = f"the present data of claim {claim} ({_size(volume)})"
+    found.later = {name: text for name, text in descriptions.items() if name in lost}
     return found
 
 

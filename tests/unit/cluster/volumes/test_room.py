@@ -44,22 +44,24 @@ def assert_nothing_happened(world):
     assert not any(step.startswith(("fetch", "receive", "delete pods")) for step in world.steps)
 
 
-@pytest.mark.parametrize(("free", "count"), [(36, 0), (34, 1), (29, 2), (24, 2)])
+@pytest.mark.parametrize(("free", "count"), [(36, 0), (34, 1), (29, 2), (24, 3)])
 @on_jumping_clock
 async def test_a_restore_lists_what_the_bin_would_lose_and_needs_all_of_it_accepted(world, free, count):
     await world.back_up()
     binned = [add_to_bin(world, "old", 5), add_to_bin(world, "new", 5)]
     leave_free(world, free)
     world.add_pod()
-    lost = binned[:count]
+    lost = [*binned, CLAIM][:count]
     for accepted in ([], lost[:-1]) if lost else ():
         assert accepted_in(await world.restore(stop_pods=True, accept=accepted)) == lost
         assert_nothing_happened(world)
         assert entries(world) == binned
     state = await world.restore(stop_pods=True, accept=[*binned, CLAIM] if lost else [])
     said = "\n".join(state.messages)
-    assert (state.phase, entries(world)[:-1]) == ("done", binned[count:])
-    assert "to take this back" in said and said.count("keeps data for only an hour") == (free == 24)
+    is_kept = CLAIM not in lost
+    assert (state.phase, len(entries(world))) == ("done", len(binned[count:]) + is_kept)
+    assert entries(world)[: len(binned[count:])] == binned[count:]
+    assert ("to take this back" in said, "is not kept" in said) == (is_kept, not is_kept)
 
 
 @on_jumping_clock
@@ -97,12 +99,20 @@ async def test_data_is_not_replaced_unasked_if_its_node_has_no_bin(world, node):
     assert (await world.restore(node=node, accept=[CLAIM])).phase == "done" and entry in entries(world, "b")
 
 
-@pytest.mark.parametrize("node", ["a", "b"])
 @on_jumping_clock
-async def test_replaced_data_goes_into_the_bin_of_a_disk_that_fills_during_the_copy(world, node):
+async def test_a_disk_that_fills_during_the_copy_stops_no_pod(world):
+    await world.back_up()
+    world.add_pod()
+    world.at("end of the fetch", lambda: leave_free(world, 14))
+    assert accepted_in(await world.restore(stop_pods=True)) == [CLAIM]
+    assert (world.pods(), entries(world)) == (["db"], [])
+
+
+@on_jumping_clock
+async def test_the_full_disk_of_the_old_node_keeps_the_replaced_data(world):
     await world.back_up()
     world.at("end of the fetch", lambda: leave_free(world, 14))
-    state = await world.restore(node=node)
+    state = await world.restore(node="b")
     assert (state.phase, [reason for reason, _ in world.bin("a")]) == ("done", ["replaced"])
     assert any("node a is left low on disk space" in each for each in state.messages)
 
