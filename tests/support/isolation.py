@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import atexit
 import os
 import subprocess
+import tempfile
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,6 +23,9 @@ def mount_private_directories() -> None:
     """Call it in the namespaces. Another cluster's `down` cannot see these pods, and would delete their results."""
     for directory in ("/run", "/var/lib/cni"):
         Path(directory).mkdir(exist_ok=True)
+        # `down` also removes an empty /var/lib/cni, which would detach this mount. So keep something below the mount.
+        anchor = Path(tempfile.mkdtemp(prefix="knarr-test-", dir=directory))
+        atexit.register(os.rmdir, anchor.name, dir_fd=os.open(directory, os.O_RDONLY))
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", directory], check=True)
 
 
