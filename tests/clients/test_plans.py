@@ -265,7 +265,7 @@ def test_compose_up_does_harm_if_a_service_loses_sight_of_its_data(tmp_path):
         return run(KNARR, "--kubeconfig", cluster.kubeconfig, *arguments, **variables)
 
     with Cluster() as cluster:
-        done = knarr("data:/data", "compose", "up")
+        done = knarr("data:/data", "compose", "up", "--accept=not-read")  # No node can read the image.
         assert done.code == 0, done.err
         done = knarr("data:/dta", "plan", "compose", "up", "-o", "json")
     assert done.code == 2, done.out + done.err

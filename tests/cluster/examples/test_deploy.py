@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.manual.packages.stand_in import write_wheel
-from tests.support.clusters import ROOT, Done, run
+from tests.support.clusters import COMMAND_SECONDS, ROOT, Done, run
 
 TOOLS = (
     "sh",
@@ -75,7 +75,7 @@ def script(checkout: Path, name: str, *arguments: str, **environment: str) -> Do
         env={"PATH": str(checkout / "bin"), "HOME": str(checkout), **environment},
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=COMMAND_SECONDS,
         check=False,
     )
     return Done(done.returncode, done.stdout, done.stderr)

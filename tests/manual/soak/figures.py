@@ -60,7 +60,7 @@ BOUNDED_PATHS = {
     "agent/log-store": Tolerance(LOG_STORE_MIB * MIB),
 }
 TRACES_OF_WORK = {
-    "processes": "^(?!node-)",  # all but the daemons
+    "processes": "^(?!node-|.*OCI runtime)",  # all but the daemons, and the filter of containerd's log
     "mounts": "/pods/|/cni-",
     "cgroups": "/pod[0-9a-f]",
     "links": " veth",
