@@ -61,33 +61,33 @@ class Latch:
     """An event that wakes one task. Setting the event several times causes only one wake-up."""
 
     def __init__(self) -> None:
-        self._event = asyncio.Event()
+        self._is_set = False
+        self._event = asyncio.Event()  # A timeout sets it too.
 
     def set(self) -> None:
+        self._is_set = True
         self._event.set()
 
     def clear(self) -> None:
+        self._is_set = False
         self._event.clear()
 
     async def wait(self, timeout_seconds: float | None = None) -> bool:
-        """Wait until the latch is set, and clear it. Returns False after the timeout."""
-        event, timed_out = self._event, False
-
-        def end() -> None:
-            nonlocal timed_out
-            timed_out = not event.is_set()
-            event.set()
-
+        """Wait until the latch is set, and clear it. Returns False after the timeout. A cancelled wait leaves the latch
+        as it is."""
         timer = None
-        if timeout_seconds is not None and not event.is_set():
-            timer = asyncio.get_running_loop().call_later(max(timeout_seconds, 0.0), end)
+        if timeout_seconds is not None and not self._is_set:
+            timer = asyncio.get_running_loop().call_later(max(timeout_seconds, 0.0), self._event.set)
         try:
-            await event.wait()
+            await self._event.wait()
         finally:
             if timer is not None:
                 timer.cancel()
-            event.clear()
-        return not timed_out
+            if not self._is_set:
+                self._event.clear()
+        was_set = self._is_set
+        self.clear()
+        return was_set
 
 
 @dataclass
