@@ -6,8 +6,6 @@ Both checkouts must be built. Their servers run at the same time and are measure
 machine affects both. Prints the medians, and exits with 1 if an operation needs over 5 % more here.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 import tempfile

@@ -6,8 +6,6 @@ Both are built from nothing in a temporary directory, which takes about 45 minut
 benchmarks builds only HEAD. Only the CPU times are meaningful on a busy machine.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -4,8 +4,6 @@
 that a process imports only one library.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re
@@ -15,6 +13,15 @@ import time
 from collections import Counter
 from pathlib import Path
 from typing import Any
+lazy from statistics import median
+
+lazy from knarr import Client
+lazy from knarr.client import HttpClient, load_kubeconfig
+lazy from lightkube import AsyncClient, KubeConfig
+lazy from lightkube.resources.core_v1 import Pod
+
+lazy from bench.scale.copies import LABELS, hollow_nodes
+lazy from bench.scale.steady import POD
 
 PODS = 20_000
 PAGE = 500
@@ -32,8 +39,6 @@ def count(report: Report, pod: Any) -> None:
 
 def knarr_sync(kubeconfig: str, report: Report) -> float:
     """Like the others, it returns the process's CPU time before the first request."""
-    from knarr import Client
-
     with Client.sync(kubeconfig) as client:
         began = time.process_time()
         for pod in client.iter_list("pods", "default", page=PAGE):
@@ -42,8 +47,6 @@ def knarr_sync(kubeconfig: str, report: Report) -> float:
 
 
 async def knarr_async(kubeconfig: str, report: Report) -> float:
-    from knarr import Client
-
     async with Client(kubeconfig) as client:
         began = time.process_time()
         async for pod in client.list("pods", "default", page=PAGE):
@@ -53,7 +56,6 @@ async def knarr_async(kubeconfig: str, report: Report) -> float:
 
 def lightkube_sync(kubeconfig: str, report: Report) -> float:
     from lightkube import Client, KubeConfig  # type: ignore[import-not-found]
-    from lightkube.resources.core_v1 import Pod  # type: ignore[import-not-found]
 
     client = Client(KubeConfig.from_file(kubeconfig))
     began = time.process_time()
@@ -63,9 +65,6 @@ def lightkube_sync(kubeconfig: str, report: Report) -> float:
 
 
 async def lightkube_async(kubeconfig: str, report: Report) -> float:
-    from lightkube import AsyncClient, KubeConfig
-    from lightkube.resources.core_v1 import Pod
-
     client = AsyncClient(KubeConfig.from_file(kubeconfig))
     began = time.process_time()
     async for pod in client.list(Pod, namespace="default", chunk_size=PAGE):
@@ -75,12 +74,6 @@ async def lightkube_async(kubeconfig: str, report: Report) -> float:
 
 async def create_pods(kubeconfig: Path) -> None:
     """A Deployment on hollow nodes, so that the pods have owners, a status and managedFields."""
-    from knarr import Client
-    from knarr.client import HttpClient, load_kubeconfig
-
-    from bench.scale.copies import LABELS, hollow_nodes
-    from bench.scale.steady import POD
-
     assert isinstance(POD["spec"], dict)
     labels = {"app": "web"}
     template = {"metadata": {"labels": labels}, "spec": POD["spec"] | {"nodeSelector": LABELS}}
@@ -96,8 +89,6 @@ async def create_pods(kubeconfig: Path) -> None:
 
 def run_clients(pythons: dict[str, Path], kubeconfig: Path) -> list[tuple[str, str, dict[str, float]]]:
     """Returns the label, unit and values of each figure: the medians of rounds in which the libraries take turns."""
-    from statistics import median
-
     rows = []
     for style in STYLES:
         runs: dict[str, list[dict[str, float]]] = {name: [] for name in LIBRARIES}

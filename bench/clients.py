@@ -4,8 +4,6 @@
 process imports only one library. The other libraries are installed in .cache/clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess
@@ -14,6 +12,13 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
+lazy from concurrent.futures import ThreadPoolExecutor
+
+lazy from knarr import Client
+lazy from kr8s.asyncio import api
+lazy from kr8s.asyncio.objects import Pod
+lazy from kubernetes import client, config
+lazy from lightkube import AsyncClient, KubeConfig
 
 from bench import client_lists
 from bench.harness.results import Figure
@@ -41,22 +46,16 @@ async def run_gets(get: Callable[[], Awaitable[Any]], count: int) -> float:
 
 
 async def knarr(kubeconfig: str, count: int) -> float:
-    from knarr import Client
-
     async with Client(kubeconfig) as client:
         return await run_gets(lambda: client.get("pod", NAME, "default"), count)
 
 
 async def kr8s(kubeconfig: str, count: int) -> float:
-    from kr8s.asyncio import api  # type: ignore[import-not-found]
-    from kr8s.asyncio.objects import Pod  # type: ignore[import-not-found]
-
     made = await api(kubeconfig=kubeconfig)
     return await run_gets(lambda: Pod.get(NAME, namespace="default", api=made), count)
 
 
 async def lightkube(kubeconfig: str, count: int) -> float:
-    from lightkube import AsyncClient, KubeConfig  # type: ignore[import-not-found]
     from lightkube.resources.core_v1 import Pod  # type: ignore[import-not-found]
 
     client = AsyncClient(KubeConfig.from_file(kubeconfig))
@@ -65,10 +64,6 @@ async def lightkube(kubeconfig: str, count: int) -> float:
 
 async def kubernetes(kubeconfig: str, count: int) -> float:
     """It has no coroutines, so use threads."""
-    from concurrent.futures import ThreadPoolExecutor
-
-    from kubernetes import client, config  # type: ignore[import-not-found]
-
     config.load_kube_config(kubeconfig)
     settings = client.Configuration.get_default_copy()
     settings.connection_pool_maxsize = AT_ONCE
@@ -86,8 +81,6 @@ CLIENTS: dict[str, Callable[[str, int], Coroutine[Any, Any, float]]] = {
 
 
 def measure(directory: Path) -> list[Figure]:
-    from knarr import Client
-
     others = python_with("clients", *(name for name in CLIENTS if name != "knarr"))
     container = {"name": "c", "image": "knarr.dev/busybox:1"}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": NAME}, "spec": {"containers": [container]}}

@@ -7,8 +7,6 @@ that each side starts.
 `measure_families` has only the agent: with IPv4 alone, and then with an IPv6 address beside each IPv4 address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -6,8 +6,6 @@ The nodes exist only as objects, with eight devices each. The time runs from the
 has seen the last one bound, so it includes the API server's work. Kubernetes' clients have no limit on their rate.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

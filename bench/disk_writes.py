@@ -4,8 +4,6 @@ Each host has its data directory on an ext4 of its own, on a loop device, and a 
 kernel's counters for that device, so they include the journal.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

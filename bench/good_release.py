@@ -3,8 +3,6 @@
 Each release changes one image. The default watching time is subtracted. Each figure is a median.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections import defaultdict

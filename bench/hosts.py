@@ -7,8 +7,6 @@ has returned, so that work in the background counts too. The releases take turns
 usage: python -m bench.hosts NODES
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -4,8 +4,6 @@ Both run at once, each in a network namespace and on a disk of its own as in dis
 with a local volume, and a DNS server that answers, so that every periodic check has something to look at.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socketserver

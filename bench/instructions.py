@@ -5,8 +5,6 @@ The server runs under Valgrind's callgrind, which needs no hardware counters and
 sent one at a time, so that other load on the machine does not change how they are batched.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import platform

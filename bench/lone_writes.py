@@ -4,8 +4,6 @@ Both releases run at the same time, and get short bursts in turn, because a mach
 median. CPU time and sleeps are those of all masters' servers together.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterator

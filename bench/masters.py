@@ -1,7 +1,5 @@
 """Three masters on this machine for benchmarks, with hollow nodes on separate loopback addresses."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

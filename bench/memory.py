@@ -1,8 +1,6 @@
 """The resident memory of stored pods and idle watches. It is computed from the difference between two numbers of
 them, so the base memory does not matter."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster of one machine with real containers: its memory and CPU time while idle, and how soon a pod is Ready."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -5,8 +5,6 @@ and each figure is the median of three runs. It covers the command and its copy,
 the sum of the processes' peak resident sizes.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The same API requests to Kubernetes and to knarr: their rate and the server's CPU time. The client is kload."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The builds of earlier releases, which benchmarks compare this checkout with."""
 
-from __future__ import annotations
-
 import compileall
 import subprocess
 from pathlib import Path

@@ -1,8 +1,6 @@
 """A small run of each included scenario. The tests run them against knarr, and `python -m tools scenarios` against
 Kubernetes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """The server's CPU time for the requests of rates.py, beside that of Kubernetes and of the last release."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from statistics import median

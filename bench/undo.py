@@ -3,8 +3,6 @@
 Each undo has a new master of its own release. The two take turns, and each figure is a median.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from statistics import median
 

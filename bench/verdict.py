@@ -3,8 +3,6 @@
 One Deployment in a hundred fits on no node, so the verdict has a fault to explain. NODES=N: another number of nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ In each round, one master holds all addresses, leads the Raft group and runs a p
 number of rounds for each fault. The table has the worst.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,8 +1,6 @@
 """Backups and a move of one large volume, beside plain restic: their times, the agents' memory, and how long the pod
 stands still. The volume is on a node, and the backups go to a directory of the master."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """The server's CPU time for the requests of rates.py: the wheel in dist/ beside a source build."""
 
-from __future__ import annotations
-
 import platform
 import subprocess
 import sys

@@ -6,8 +6,6 @@ usage: show.py --images ARCHIVE [--data-dir DIR]
 Progress goes to standard error, the page and the next steps to standard output.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

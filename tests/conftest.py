@@ -1,7 +1,5 @@
 """Fixtures that all integration tests share. Each test file gets new clusters, so the order of files is irrelevant."""
 
-from __future__ import annotations
-
 import gc
 import os
 import subprocess
@@ -14,6 +12,7 @@ import hypothesis
 import pytest
 from knarr import _core
 from knarr.kits import clock
+lazy from knarr.agent.daemons.containerd import import_images
 
 from tests.cluster.agent.dockerd import shared
 from tests.support import forked_commands, forked_plans, stages
@@ -132,8 +131,6 @@ def real(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[Hos
     cluster, or have leftovers of a killed one.
     """
     assert os.geteuid() == 0, "tests with real containers need root"
-    from knarr.agent.daemons.containerd import import_images
-
     with hosts(1) as [(name, address)]:
         made = HostCluster(tmp_path_factory.mktemp("real") / "data", address, 6443, "cri", namespace=name)
         try:

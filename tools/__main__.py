@@ -1,13 +1,14 @@
 """The entry point: `python -m tools generate [TARGET] [--check]`, `python -m tools bench [PART ...]`, `python -m
 tools scale NODES ...`, `python -m tools scenarios`, `python -m tools peer COMMAND ...`."""
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import sys
 
 from bench.harness import main as benchmarks
+lazy from bench import scenarios
+lazy from bench.scale import measure as sizes
+lazy from tests.support.peer import run_against
 
 GENERATORS = {
     "schema": ("tools.gen_schema", "the tables of Kubernetes' API types, from its Go sources"),
@@ -78,8 +79,6 @@ def main(argv: list[str] | None = None) -> int:
     tools.add_parser("scenarios", help="a small run of each of knarr load's scenarios against the peer")
     options = parser.parse_args(argv)
     if options.tool == "scale":
-        from bench.scale import measure as sizes
-
         if options.churn and (options.light or options.pods != sizes.PODS_PER_NODE):
             parser.error("scale: --churn takes neither --light nor --pods")
         if options.failover and (options.light or options.peer or options.churn):
@@ -96,14 +95,10 @@ def main(argv: list[str] | None = None) -> int:
             code = sizes.main(options.nodes, **variant)
         return max(code, generate("results", check=False)) if options.record else code
     if options.tool == "peer":
-        from tests.support.peer import run_against
-
         if not options.command:
             parser.error("peer: name a command, for example sh")
         return run_against(options.command, controllers=not options.no_controllers)
     if options.tool == "scenarios":
-        from bench import scenarios
-
         return scenarios.main()
     if options.tool == "bench":
         unknown = ", ".join(sorted(set(options.parts) - set(benchmarks.PARTS)))

@@ -1,7 +1,5 @@
 """Writes a generated file, or reports that the committed one differs."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

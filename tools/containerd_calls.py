@@ -3,8 +3,6 @@
 filters: texts such as `name==web`, of which one must match; without any, everything does.
 """
 
-from __future__ import annotations
-
 UPDATE = "Change {what}. update_mask: the fields to change, such as `labels.NAME`; without one, all of them."
 
 CALLS = {

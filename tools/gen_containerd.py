@@ -5,8 +5,6 @@ Besides the messages, it writes `services.py`: a class for each service, with a 
 github.com/containerd/containerd/api.
 """
 
-from __future__ import annotations
-
 import importlib
 import json
 import re
@@ -91,7 +89,6 @@ def services() -> str:
         f'"""The services of containerd\'s API ({MODULE}), with a method for each call.\n',
         "Arguments are the fields of the request, and the result is the response as it is defined there. Every call",
         'raises knarr.containerd.Error.\n"""\n',
-        "from __future__ import annotations\n",
         "from collections.abc import AsyncIterator, Iterable, Mapping",
         "from typing import Any\n",
         "from google.protobuf import any_pb2, empty_pb2, field_mask_pb2, timestamp_pb2\n",

@@ -3,8 +3,6 @@
 The output is committed. `check=True` compares it and writes nothing.
 """
 
-from __future__ import annotations
-
 from tools.messages import ROOT, header, render, settle
 
 OUT = ROOT / "python/knarr/agent/runtime/_cri"

@@ -1,7 +1,5 @@
 """Generates the messages of device plugins and of the pod-resources socket from `proto/`."""
 
-from __future__ import annotations
-
 from tools.messages import ROOT, header, render, settle
 
 OUT = ROOT / "python/knarr/agent/devices/_messages"

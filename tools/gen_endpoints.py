@@ -4,21 +4,19 @@ The sources are the declared kinds, the cold routes (`knarr.apiserver.routes`), 
 to the core, and the gateway's own source code. It is an error if discovery shows a resource that nothing handles.
 """
 
-from __future__ import annotations
-
 import ast
 import itertools
 import re
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+
+lazy from knarr.api import all_kinds
+lazy from knarr.apiserver.http import Route
+lazy from knarr.apiserver.routes import all_routes
+lazy from knarr.declare import Kind, Subresource
 
 from tools.committed import ROOT, write_or_compare
-
-if TYPE_CHECKING:
-    from knarr.apiserver.http import Route
-    from knarr.declare import Kind, Subresource
 
 FILE = ROOT / "docs" / "reference" / "endpoints.md"
 SERVE = ROOT / "rust" / "knarr-gateway" / "src" / "serve.rs"
@@ -235,9 +233,6 @@ def rows(kinds: Iterable[Kind], routes: Iterable[Route]) -> Iterator[tuple[str, 
 
 def text() -> str:
     """The document. Raises SourceChanged."""
-    from knarr.api import all_kinds
-    from knarr.apiserver.routes import all_routes
-
     parts = [HEAD]
     for title, lines in rows(all_kinds(), all_routes()):
         parts.append(f"\n## {title}\n\n| path | verbs | handled by | where |\n| --- | --- | --- | --- |\n")

@@ -1,9 +1,9 @@
 """Generates the documents of all built-in kinds, which knarr-kinds' tests compile:
 rust/knarr-kinds/testdata/kinds.json."""
 
-from __future__ import annotations
-
 import json
+
+lazy from knarr.api import documents
 
 from tools.committed import ROOT, write_or_compare
 
@@ -12,8 +12,6 @@ FILE = ROOT / "rust" / "knarr-kinds" / "testdata" / "kinds.json"
 
 def text() -> str:
     """`group/version/Kind` to the document that the core compiles, including admission."""
-    from knarr.api import documents
-
     found = {
         f"{kind.group}/{kind.version}/{kind.kind}".lstrip("/"): json.loads(document) for kind, document in documents()
     }

@@ -5,12 +5,13 @@ Names, scope and verbs are included for every kind. Descriptions of fields are l
 included.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Iterator, Mapping
 from typing import Any
+
+lazy from knarr.api import declared
+lazy from knarr.api._names import key
 
 from tools.committed import ROOT, write_or_compare
 
@@ -24,9 +25,6 @@ def table(name: str) -> Any:
 
 def described_by() -> Iterator[tuple[str, str]]:
     """Each kind, and the field whose description a column uses."""
-    from knarr.api import declared
-    from knarr.api._names import key
-
     for _, kind in declared():
         for column in kind.columns:
             if not column.description:

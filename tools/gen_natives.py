@@ -1,7 +1,5 @@
 """Generates the list of the kinds' Rust files in rust/knarr-kinds/src/lib.rs, one entry for each file and folder."""
 
-from __future__ import annotations
-
 from tools.committed import ROOT, write_or_compare
 
 SOURCES = ROOT / "rust" / "knarr-kinds" / "src"

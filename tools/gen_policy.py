@@ -1,8 +1,6 @@
 """Generates Kubernetes' part of python/knarr/apiserver/bootstrap/policy.txt: its bootstrap roles and bindings, as they
 are with the default feature gates."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

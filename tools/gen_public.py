@@ -3,8 +3,6 @@
 The other files of that directory are the releases. They are never written again.
 """
 
-from __future__ import annotations
-
 from tools import public_interface
 from tools.committed import ROOT, write_or_compare
 

@@ -3,8 +3,6 @@
 It reads the sources, and the core's stub, so that comments on arguments are kept and every Python gives the same text.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import textwrap

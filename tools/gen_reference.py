@@ -3,8 +3,6 @@
 The sources are the declared kinds and the commands' own help, so the pages cannot differ from the program.
 """
 
-from __future__ import annotations
-
 import inspect
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence

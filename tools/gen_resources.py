@@ -1,7 +1,5 @@
 """Generates python/knarr/client/resources.py: a `Resource` constant for each built-in kind."""
 
-from __future__ import annotations
-
 import re
 
 from knarr.api import all_kinds

@@ -6,8 +6,6 @@
 NAME is a section, a series of sections (`scale` for `scale/1000`, `scale/10000` ...), `headline` or `sizing`.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Mapping

@@ -1,6 +1,6 @@
 """Generates the ClusterRoles of the controllers from their declared writes: python/knarr/controllers/roles.json."""
 
-from __future__ import annotations
+lazy from knarr.controllers.runtime.rbac import roles_json
 
 from tools.committed import ROOT, write_or_compare
 
@@ -9,6 +9,4 @@ FILE = ROOT / "python" / "knarr" / "controllers" / "roles.json"
 
 def run(check: bool) -> int:
     """Write the file, or compare it. Returns the exit code."""
-    from knarr.controllers.runtime.rbac import roles_json
-
     return write_or_compare(FILE, roles_json(), "roles", check)

@@ -1,8 +1,6 @@
 """The sizing table of docs/reference/scale.md: a fixed part and a cost for each node, from the two largest
 failover runs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Final

@@ -1,8 +1,6 @@
 """Generates two stubs from the committed table: the fields of every stable kind, for editors and type checkers, and
 the keys of a Pod, for the agent."""
 
-from __future__ import annotations
-
 import json
 import keyword
 import re

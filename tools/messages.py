@@ -1,12 +1,13 @@
 """Compiles protocol definitions to Python modules with `grpcio-tools`, a development dependency."""
 
-from __future__ import annotations
-
 import re
 import sys
 import tempfile
 from collections.abc import Iterable, Mapping
 from pathlib import Path
+lazy from importlib.resources import files
+
+lazy from grpc_tools import protoc
 
 ROOT = Path(__file__).resolve().parent.parent
 PROTO = ROOT / "proto"
@@ -21,10 +22,6 @@ def header(target: str, source: str) -> str:
 def render(sources: Iterable[str], first: str, directory: Path = PROTO) -> dict[str, str]:
     """File name -> content, for the modules and stubs of these files in `directory`. first: the first lines of each.
     Raises RuntimeError if protoc refuses a file."""
-    from importlib.resources import files
-
-    from grpc_tools import protoc  # type: ignore[import-untyped]
-
     made: dict[str, str] = {}
     with tempfile.TemporaryDirectory() as scratch:
         builtin = str(files("grpc_tools") / "_proto")

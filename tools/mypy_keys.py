@@ -3,8 +3,6 @@
 mypy itself checks only `["key"]`. It accepts `if spec.get("hostNetwrk")`, also for a closed TypedDict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mypy.errorcodes import TYPEDDICT_ITEM

@@ -1,7 +1,5 @@
 """Hooks for MkDocs (mkdocs.yml). The pages are written to be read in the repository; these adapt them to a site."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -2,8 +2,6 @@
 and the real programs take turns. The last column is a control plane inside a test's process: the time from
 `Cluster()` to a created Pod, without imports, and the growth of the process's memory."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

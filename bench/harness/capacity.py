@@ -3,8 +3,6 @@
 A figure stays valid until a change touches what it measures. Only the author of that change can tell, and names it.
 """
 
-from __future__ import annotations
-
 import argparse
 import platform
 import shlex

@@ -1,7 +1,5 @@
 """The time and memory that a command needs."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

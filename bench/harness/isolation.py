@@ -1,8 +1,6 @@
 """Runs a measurement in a new network namespace, so that it leaves the machine's links, ports and firewall alone. The
 namespace has no way out: install what the measurement needs first."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import pkgutil

@@ -1,7 +1,5 @@
 """The time from `kubectl apply` of a pod until it is Ready, as a client sees it."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Whether the machine is idle. The load average cannot tell: it lags, and counts tasks that only wait."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`python -m tools bench`: runs benchmarks, prints their tables, and records them on request."""
 
-from __future__ import annotations
-
 import compileall
 import pkgutil
 import subprocess
@@ -10,6 +8,8 @@ import tempfile
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+
+lazy from knarr.kits.api_level import API_LEVEL
 
 from bench.harness import machine, published, report, results
 from bench.harness.results import KUBECTL, KUBERNETES, RESTIC, Figure, Unavailable
@@ -63,8 +63,6 @@ def main(parts: Sequence[str], record: bool) -> int:
 
 def run(name: str, command: str, measure: Callable[[Path], list[Figure]], record: bool) -> int:
     """Measure one section, and print it. Returns the exit code."""
-    from knarr.kits.api_level import API_LEVEL  # some tools run before knarr is installed
-
     exit_on_sigterm()
     refuse_quick_builds()
     print(f"measuring: {name}", file=sys.stderr, flush=True)

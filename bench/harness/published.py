@@ -1,7 +1,5 @@
 """Which figures the manual shows."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Figures as Markdown tables. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -1,8 +1,6 @@
 """results.json: every recorded figure, in sections. Each section is from one run, and says how and where it was
 measured. `python -m tools generate results` writes the tables of the documents from it."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

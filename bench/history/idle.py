@@ -4,8 +4,6 @@ Both run at once, each on a disk of its own as in disk_writes.py, and with a hol
 because a history that has never been used needs less.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -4,8 +4,6 @@ The changes are edits of small ConfigMaps, made with ordinary requests. Those of
 evenly over the whole history, which is the worst case for a store of blocks. CHANGES=N: stop at this size.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

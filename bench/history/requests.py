@@ -1,7 +1,5 @@
 """The requests that these benchmarks share."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from typing import Any

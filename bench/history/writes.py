@@ -4,8 +4,6 @@ Both servers run at once, and get small batches in turn, so that a machine's dri
 until the history has been compressed and written.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import time

@@ -9,8 +9,6 @@ Each program changes a cluster of its own, and the objects of both are compared 
 asks kubectl's cluster with both programs, so that addresses and Events are the same.
 """
 
-from __future__ import annotations
-
 import difflib
 import json
 import os

@@ -1,7 +1,5 @@
 """Requests over HTTP/1.1 to either side, as the administrator or as a ServiceAccount."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

@@ -3,8 +3,6 @@
 Most of the objects are invalid. Validation reports all errors of an object, so it still runs over the whole list.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from functools import partial

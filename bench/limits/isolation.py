@@ -7,8 +7,6 @@ Each probe is due every 10 ms, and its latency counts from that time, so that a 
 Prints a line for each workload, and last all of them as JSON. Exits with 1 if a p99 reaches 100 ms or a probe fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import http.client

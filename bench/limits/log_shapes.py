@@ -1,7 +1,5 @@
 """What a pod's metadata and output, and a search, cost the log store. Files stand for a runtime's."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -3,8 +3,6 @@
 The work goes from the bytes of a list to the kernel's tables and the DNS server's index, so it needs root.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 Each measurement runs in a process of its own and, as root, in an empty network namespace.
 """
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 import os

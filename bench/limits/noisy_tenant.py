@@ -1,7 +1,5 @@
 """The worst that the administrator of one namespace is known to be able to do to a node, all at once."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import resource

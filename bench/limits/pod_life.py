@@ -3,8 +3,6 @@
 Files and the requests to the CRI are real. The API server and the containers are not, and nothing is mounted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

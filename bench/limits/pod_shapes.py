@@ -1,7 +1,5 @@
 """What a pod costs its node's agent: each list and map of the Pod's schema, their products, and changes."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Callable, Iterator

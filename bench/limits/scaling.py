@@ -6,8 +6,6 @@ Prints a line for each shape, and last all of them as JSON. Exits with 1 if a sh
 With --node, it measures what objects cost a node instead. The bounds are then 15-fold, and 100 MB.
 """
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import json

@@ -3,8 +3,6 @@
 A shape returns the requests that prepare it, and last the one to measure. Its objects get the given name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote

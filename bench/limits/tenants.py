@@ -1,7 +1,5 @@
 """One tenant's everyday work on a quiet node, and beside another tenant's worst cases. Needs root."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import resource

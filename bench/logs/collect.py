@@ -1,7 +1,5 @@
 """`python -m bench.logs.collect FILES STORE`: collects and searches in a process of its own, and prints the cost."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

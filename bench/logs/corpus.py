@@ -1,7 +1,5 @@
 """Log files as containerd writes them, from a seed: half of the pods write JSON, the others text."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Collects, stores and searches the same lines with knarr and with VictoriaLogs."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

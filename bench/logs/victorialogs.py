@@ -1,7 +1,5 @@
 """A VictoriaLogs on loopback, with its default settings and more time for a search."""
 
-from __future__ import annotations
-
 import gzip
 import subprocess
 import time

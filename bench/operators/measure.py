@@ -4,8 +4,6 @@ Each framework gets a new cluster. The time runs from the start of the operator'
 last write. kopf is installed in .cache/kopf. OBJECTS=N: another number of objects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,8 +1,6 @@
 """The operator of with_knarr.py in kopf's cheapest form: an async event handler stores no progress in annotations, so
 it also writes once for each object. It posts no Events, and logs nothing for an object."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import kopf  # type: ignore[import-not-found]

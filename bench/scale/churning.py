@@ -4,8 +4,6 @@ A scenario for `knarr load`. bench/scale/failover.py runs it, and learns from fi
 The quiet time lasts until the file `quiet` is removed, which also happens if the benchmark fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

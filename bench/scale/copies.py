@@ -4,8 +4,6 @@ Creating so many pods through the API takes most of an hour. So one hollow node 
 copied in the store: Node and Lease, the pod and its Event.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -4,8 +4,6 @@ then each master is restarted in turn, as for an upgrade.
 The scenario and a writer of this module reach the masters through a forwarder, as the clients on a host do.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

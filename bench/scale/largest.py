@@ -1,7 +1,5 @@
 """One master with 100,000 nodes and a million pods: what it uses, and its latencies while pods come and go."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

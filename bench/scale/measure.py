@@ -1,7 +1,5 @@
 """Runs a scenario of `knarr load` for several numbers of nodes, each with a new cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -14,6 +12,7 @@ from bench.harness.results import Figure, Unavailable
 from bench.scale.runs import Row, load, pod_latencies
 from tests.support.peer import SCHEDULER, Peer
 from tests.support.sides import Knarr, Side
+lazy from bench.scale import failover
 
 SCENARIO = Path(__file__).with_name("steady.py")
 MEASURED_SECONDS = 20  # the end of the quiet time
@@ -51,7 +50,6 @@ def main(sizes: Sequence[int], *, pods: int, light: bool, peer: bool, churn: boo
 
 def main_of_failover(sizes: Sequence[int], *, pods: int, etcd: bool, history: bool, record: bool) -> int:
     """Run failover.py for each number of nodes. Returns the exit code."""
-    from bench.scale import failover  # it imports the core
 
     def measure(nodes: int, scratch: Path) -> list[Figure]:
         rows = failover.measure(scratch, nodes, pods, on_etcd=etcd, has_history=history)

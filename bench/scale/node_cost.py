@@ -3,8 +3,6 @@
 Both releases get the same simulated nodes, which follow the interval that their masters announce.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from bench.harness.results import KNARR, RELEASE, Figure, column

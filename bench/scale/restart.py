@@ -3,8 +3,6 @@
 The last release and this checkout each start from a copy of the same data directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

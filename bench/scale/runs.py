@@ -1,7 +1,5 @@
 """Runs `knarr load`, and returns its result."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

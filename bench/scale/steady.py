@@ -4,8 +4,6 @@ and restart of the API server.
 A scenario for `knarr load`. `python -m tools scale` runs it for several sizes and records the figures.
 """
 
-from __future__ import annotations
-
 import os
 
 from knarr.load.script import Load

@@ -1,7 +1,5 @@
 """What three masters use while their nodes do only their regular work."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -7,8 +7,6 @@ usage: show.py up --images ARCHIVE [--data-dir DIR]
 Progress goes to standard error, results to standard output.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

@@ -5,8 +5,6 @@ usage: build.py OUT.tar [--busybox FILE]
 Import: ctr -n k8s.io images import --all-platforms OUT.tar   (or `knarr.agent.daemons.containerd.import_images`)
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

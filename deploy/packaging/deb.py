@@ -5,8 +5,6 @@ It has no interpreter: maintainer.sh links the host's. One package therefore fit
 Nothing from the wheel is executed, so it may be for another architecture.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import platform

@@ -3,15 +3,14 @@
 Each check raises TypeError with the argument's name. The SDK raises its own errors, so it calls the `is_` functions.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import inspect
 import reprlib
 import warnings
-from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from types import NoneType, UnionType
+from typing import Any, Final, get_args, get_origin
 
 Check = Callable[[str, Any], object]
 """Gets an argument's name and value, and raises an error if it is wrong."""
@@ -91,29 +90,31 @@ def _check_name(name: str, value: object) -> None:
         check_text(name, value)
 
 
-#: Maps prefixes of an annotation's text to the check for that type; the first match wins. The annotations are matched
-#: as text, because evaluating them would slow down startup.
-_CHECKS: Final[dict[tuple[str, ...], Check]] = {
-    ("tuple[str,", "Sequence[str]", "frozenset[str]"): functools.partial(check_list, each=_check_name),
-    ("tuple[tuple[",): functools.partial(check_list, each=check_list),
-    ("Nodes", "Sequence[Mapping["): functools.partial(check_list, each=check_mapping),
-    ("tuple[", "Sequence[", "frozenset["): check_list,
-    ("Mapping[", "dict["): check_mapping,
-    ("str",): check_text,
-    ("bool",): check_flag,
-    ("int", "float"): check_number,
+_CHECKS: Final[dict[object, Check]] = {
+    str: check_text,
+    bool: check_flag,
+    int: check_number,
+    float: check_number,
+    dict: check_mapping,
+    Mapping: check_mapping,
 }
+_ITEM_CHECKS: Final[dict[object, Check]] = {str: _check_name, tuple: check_list, Mapping: check_mapping}
+
+
+def _check_of(annotation: Any) -> Check | None:
+    origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
+    if origin is UnionType:
+        first, *others = (each for each in arguments if each is not NoneType)
+        return None if others else _check_of(first)
+    if origin in (tuple, Sequence, frozenset):
+        return functools.partial(check_list, each=_ITEM_CHECKS.get(get_origin(arguments[0]) or arguments[0]))
+    return _CHECKS.get(origin)
 
 
 @functools.cache
 def _field_checks(cls: Any) -> list[tuple[str, str, Check]]:
-    checks = []
-    for field in dataclasses.fields(cls):
-        annotation = str(field.type).removesuffix(" | None")
-        check = next((check for starts, check in _CHECKS.items() if annotation.startswith(starts)), None)
-        if check is not None and " | " not in annotation:
-            checks.append((field.name, f"{cls.__name__}.{field.name}", check))
-    return checks
+    checks = {field.name: _check_of(field.type) for field in dataclasses.fields(cls)}
+    return [(name, f"{cls.__name__}.{name}", check) for name, check in checks.items() if check is not None]
 
 
 class CheckedFields:

@@ -3,10 +3,9 @@
 Each decorator records the old signature in `EARLIER`, so that the listing of the public interface can include it.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 from typing import Any
 
@@ -55,7 +54,7 @@ def accepts_legacy_signature[R, **P](earlier: Callable[..., R]) -> Callable[[Cal
 
 def _accepts_arguments(function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
     try:
-        inspect.signature(function).bind(*args, **kwargs)
+        inspect.signature(function, annotation_format=Format.FORWARDREF).bind(*args, **kwargs)
     except TypeError:
         return False
     return True

@@ -6,8 +6,6 @@ JSON output matches Go's encoding/json, and YAML output matches kubectl's. YAML 
 is 420, and dates stay strings.
 """
 
-from __future__ import annotations
-
 import sys
 
 from knarr._core import (

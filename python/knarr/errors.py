@@ -5,8 +5,6 @@ There is one class per Status reason. Python routes raise them; the Rust core ha
 `OpenError` is not an API response: it means that a server cannot start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, ClassVar
 

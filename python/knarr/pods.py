@@ -7,8 +7,6 @@ the same code.
 raises TypeError, for example a whole Pod instead of its spec, or plain labels instead of a selector.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

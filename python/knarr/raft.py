@@ -13,8 +13,6 @@ All calls may wait for other members, and release the GIL meanwhile. In asyncio,
 `asyncio.to_thread`. docs/guides/raft.md has an example, a dictionary that several processes share.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass

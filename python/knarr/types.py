@@ -4,8 +4,6 @@ They are for editors and type checkers, which read their fields in types.pyi. At
 without fields, and objects are plain `Object`s. `Pod({...})` gives a manifest its type.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr.sdk.objects import Object, wrap_dicts

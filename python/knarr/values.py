@@ -1,8 +1,6 @@
 """Label selectors, durations, name formats, patches and JSONPath. The Rust core implements them, so that clients agree
 with the server. Errors are ValueErrors with Kubernetes' messages. Quantities are in codec.py."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any

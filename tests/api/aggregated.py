@@ -1,8 +1,6 @@
 """An aggregated API server for tests. Like those built on k8s.io/apiserver, it accepts only the front proxy whose CA is
 in the ConfigMap extension-apiserver-authentication."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

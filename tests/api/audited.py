@@ -6,8 +6,6 @@ This starts a kube-apiserver, and saves its events in audited.jsonl, which test_
 request has its name as its Audit-ID. Times, uids, revisions and credentials are replaced by placeholders.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

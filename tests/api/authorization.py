@@ -8,8 +8,6 @@ kube-apiserver's first responses in authorization.txt, which test_access.py repl
 `USER METHOD URL CODE OBJECTS`. All writes are dry runs.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

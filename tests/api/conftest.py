@@ -1,7 +1,5 @@
 """Fixtures of the API tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path

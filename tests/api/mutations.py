@@ -8,8 +8,6 @@ subresource) overlays by name. Only an overlay's fields are changed; what it has
 stands for the value A, and adds B to the values that are tried there. `LONG` is a name of 250 letters.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

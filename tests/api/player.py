@@ -15,8 +15,6 @@ The answer is the code, the shown headers, and the body line by line: `.path = v
 of a stream. ${ns} is the namespace of the file, and ${years_ago} is a time whose age is 6y358d on any day.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

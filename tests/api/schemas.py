@@ -1,7 +1,5 @@
 """The fields of Kubernetes' types, from the table that the core loads."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from functools import cache

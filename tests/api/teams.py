@@ -4,8 +4,6 @@ The namespaces `a` and `b` each have objects named `mine` and `other`. The pod a
 pods have no addresses, so that no proxy request leaves the server.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.polling import eventually

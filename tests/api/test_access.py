@@ -1,8 +1,6 @@
 """Goal: no user and no node can do more than Kubernetes allows. Method: the users of teams.py send dry runs.
 With TARGET_KUBECONFIG, the same tests run against a throwaway kube-apiserver (see authorization.py)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.authorization import RECORDING, differences

@@ -1,8 +1,6 @@
 """Aggregated APIs: availability, the proxy, discovery, OpenAPI, and the controllers that depend on them. Method: a
 cluster in this process, and a server that records what reaches it (aggregated.py)."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,8 +1,6 @@
 """Goal: audit events equal those of kube-apiserver, no request escapes them, and a failing webhook harms nobody.
 Method: the requests of audited.py, whose events were recorded from a real one; then what only knarr has."""
 
-from __future__ import annotations
-
 import functools
 import json
 import threading

@@ -1,8 +1,6 @@
 """Goal: a pod gets its node's topology labels, and stays off a node that lacks one of its features, however it comes to
 that node. Method: a server with its scheduler, and Node objects as old agents and kubelets write them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -1,8 +1,6 @@
 """Goal: the certificates that OpenSSL creates by default work as they do with Kubernetes, and invalid ones do not.
 Method: real handshakes with certificates that are self-signed, are marked as a CA, or have X.509 version 1."""
 
-from __future__ import annotations
-
 import http.client
 import ssl
 from collections.abc import Iterator

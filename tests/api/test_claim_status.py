@@ -1,8 +1,6 @@
 """Goal: a ResourceClaim's allocation and each driver's devices need their own permissions, as in Kubernetes.
 Method: dry runs; with TARGET_KUBECONFIG, against a throwaway kube-apiserver."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.teams import CONTAINER, NODE, Object, ensure, grant, headers_of, pod_token, rule, send

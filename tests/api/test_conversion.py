@@ -2,8 +2,6 @@
 on loopback that splits `address: host:port` of v1 into two fields of v2. Only knarr asks about many objects at once,
 and only there a failing webhook ends a watch at once."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

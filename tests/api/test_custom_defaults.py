@@ -1,8 +1,6 @@
 """Goal: a custom object keeps its schema's defaults where a write drops fields: the status on creation, and what an
 apply no longer sets. Method: one CRD; with TARGET_KUBECONFIG, against kube-apiserver."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

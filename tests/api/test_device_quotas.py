@@ -1,7 +1,5 @@
 """Goal: pods and ResourceClaims share the quota of an extended resource, and no device counts twice or not at all."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 

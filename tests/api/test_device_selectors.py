@@ -1,7 +1,5 @@
 """Goal: the API rejects a device selector that the scheduler could not evaluate."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

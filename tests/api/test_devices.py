@@ -1,7 +1,5 @@
 """Goal: the parts of the device kinds that recorded responses cannot show: taints' times, selectors, admin access."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

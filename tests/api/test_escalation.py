@@ -1,8 +1,6 @@
 """Goal: users cannot grant permissions that they do not have. Method: a user who may write roles in one namespace
 tries to."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.teams import RBAC, Object, ensure, named, rule, send

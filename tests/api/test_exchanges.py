@@ -1,8 +1,6 @@
 """Goal: every HTTP exchange in exchanges/ gets the same response as from kube-apiserver. Method: recorded
 responses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

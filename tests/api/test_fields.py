@@ -1,8 +1,6 @@
 """Goal: no field of a pod, Service, node or volume is silently ignored. Method: the schemas are compared with the list
 in fields.txt, and the list with the tests that it names."""
 
-from __future__ import annotations
-
 import gzip
 import re
 from collections.abc import Iterator

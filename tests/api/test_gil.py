@@ -2,8 +2,6 @@
 Lease updates. Method: that thread blocks in libc until the test releases it. A pod with a Python hook proves that the
 GIL was really held: it is created only afterwards."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support import objects

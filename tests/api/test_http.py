@@ -4,8 +4,6 @@ deleted namespaces.
 Intentional differences between knarr and Kubernetes are skipped when the tests run against another cluster.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 

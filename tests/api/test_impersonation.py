@@ -1,8 +1,6 @@
 """Goal: a request with impersonation headers runs as the user in them, as in Kubernetes, and never as its sender.
 Method: SelfSubjectReviews, sent by the administrator or by a ServiceAccount with few permissions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: a small request cannot make the server build something huge. Method: requests beyond the limits of
 docs/reference/limits.md get a short, clear response."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -3,8 +3,6 @@ validation with causes by field, immutable fields, a separate status, tables, wa
 other kinds notice nothing. If the file has changed and is added again, it replaces the first one atomically. A
 removed kind disappears completely. Method: requests to a real server."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

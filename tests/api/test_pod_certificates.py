@@ -1,8 +1,6 @@
 """Goal: PodCertificateRequests and ClusterTrustBundles are written only by those whom Kubernetes allows, and an issued
 certificate fits its request. Method: mostly dry runs; with TARGET_KUBECONFIG, against a throwaway kube-apiserver."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Goal: the policies in docs/guides/admission.md work. Method: kubectl applies them unchanged."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A quota counts an object that an update moves into its scope. Method: a cluster in this process."""
 
-from __future__ import annotations
-
 from knarr import Cluster
 
 from tests.support.polling import eventually

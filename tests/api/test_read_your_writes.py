@@ -1,8 +1,6 @@
 """Goal: a write takes effect for the next request, however late the work in the background is. Method: a server
 without controllers; the test plays the late one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

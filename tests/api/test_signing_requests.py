@@ -1,8 +1,6 @@
 """Goal: CertificateSigningRequests are created, approved and signed under Kubernetes' rules. Method: dry runs; with
 TARGET_KUBECONFIG, against a throwaway kube-apiserver."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

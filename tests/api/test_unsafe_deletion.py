@@ -1,8 +1,6 @@
 """Goal: an object that cannot be read can be deleted, but only with a permission of its own, and nothing else can be
 deleted that way. Method: records of a real server are damaged."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from contextlib import closing

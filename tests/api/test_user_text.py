@@ -1,8 +1,6 @@
 """Goal: text that users choose stays text in the server's metrics and headers. Method: objects and requests with
 quotes and line breaks wherever a name or message is shown."""
 
-from __future__ import annotations
-
 import re
 
 from tests.api.teams import THINGS, ensure, named, send

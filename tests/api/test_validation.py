@@ -1,8 +1,6 @@
 """Goal: knarr validates, defaults and warns as Kubernetes does. Method: the requests of mutations.py are sent to a
 server, and the outcomes compared with those recorded from kube-apiserver, or with kept_differences.yaml."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

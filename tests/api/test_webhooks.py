@@ -2,8 +2,6 @@
 webhook on loopback. The reviews are compared with those that a kube-apiserver sent (reviews.json; with
 TARGET_KUBECONFIG and RECORD=1 this test writes them)."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

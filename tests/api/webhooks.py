@@ -1,7 +1,5 @@
 """A webhook for admission on loopback. It remembers what it was asked, and answers what a test says."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

@@ -9,8 +9,6 @@ For a watcher, over all its connections together, the numbers of one object and 
 every acknowledged number appears exactly once.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any

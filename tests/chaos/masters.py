@@ -4,8 +4,6 @@
 wait in a stopped server and take effect seconds later.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """One `knarr server` that is killed and restarted, and the load on it."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

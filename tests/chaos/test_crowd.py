@@ -2,8 +2,6 @@
 soft limit of 1,024 open files, which exists only for programs that use select(2). Method: a server is started with a
 low limit, and gets more connections than that; another client must still be served."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import socket

@@ -3,8 +3,6 @@ nothing, and serves no wrong data. This includes the last batch and the unused r
 (docs/maintainers/decisions/0001-log-damage.md). Method: the files of a store that a real server wrote are damaged, one
 bit at a time at places from a seed, emptied, or cut in half. After they are restored, the server must work again."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import re

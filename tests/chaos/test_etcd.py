@@ -2,8 +2,6 @@
 acknowledged is lost, and watches are complete, whatever happens to masters and to etcd. Method: the same load and
 checks; each host runs a master and a member of etcd. FAULTS=300 injects more than a dozen faults."""
 
-from __future__ import annotations
-
 import os
 import random
 import time

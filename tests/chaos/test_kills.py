@@ -3,8 +3,6 @@ reconnects from a returned revision (docs/maintainers/invariants.md, 1 and 2). M
 their own objects, while the real server is killed with kill -9 many times, at moments from a seed. After each restart
 every writer checks its object, and at the end the whole history is compared."""
 
-from __future__ import annotations
-
 import random
 import time
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: the scenario `failover` kills the API server and measures how long writes are interrupted. Method: a short
 run against a separate cluster."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

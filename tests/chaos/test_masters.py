@@ -6,8 +6,6 @@ faults. Any number is possible, and FILE allows an interrupted run to continue:
     FAULTS=300 STATE=FILE python -m pytest -s tests/chaos/test_masters.py
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -3,8 +3,6 @@ once, reads, watches and Lease renewals keep working, the work continues after t
 restarts. Method: a thread reads, lists, renews a Lease and watches its own renewals the whole time. The containers of
 a Deployment are compared by id and restart count; then the Deployment is scaled up."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -5,8 +5,7 @@ Method: the document's program runs in three processes, which get commands over 
 (SIGKILL) while another one writes.
 """
 
-from __future__ import annotations
-
+import json
 import re
 import socket
 import subprocess
@@ -38,8 +37,6 @@ class Process:
         )
 
     def ask(self, expression: str) -> Any:
-        import json
-
         assert self.child.stdin and self.child.stdout
         self.child.stdin.write(expression + "\n")
         self.child.stdin.flush()

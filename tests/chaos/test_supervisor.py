@@ -1,8 +1,6 @@
 """Goal: the roles survive a kill -9 of the supervisor, and a new `knarr up` adopts the same processes. A role that
 is killed is restarted without losing data. Method: real processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

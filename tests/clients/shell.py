@@ -5,8 +5,6 @@ The commands of a file share a folder and a namespace, which is the current one 
 COMMAND` repeats a command until it succeeds. `watching LINES CHANGE COMMAND` prints the first lines of a watch.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,8 +1,6 @@
 """Goal: a plan says whether the bin would keep a claim's data, and a deletion says how many objects go with a CRD.
 Method: a cluster with hollow nodes, whose answers about their bins are made up."""
 
-from __future__ import annotations
-
 import io
 from unittest.mock import AsyncMock
 

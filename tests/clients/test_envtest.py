@@ -1,7 +1,5 @@
 """`knarr envtest`. The stand-ins are started as controller-runtime does it; `tests/manual.sh suites` runs Go suites."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -3,8 +3,6 @@ Method: a cluster with one hollow node, as in the recording.
 Those in transcripts/commands/ are about kubectl rather than the server. They are only recorded here;
 test_own_kubectl.py plays them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Who one is by a token in a Secret or by a certificate that was asked for; and addresses out of another range."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

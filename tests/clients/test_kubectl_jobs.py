@@ -1,8 +1,6 @@
 """Goal: users can manage Jobs and CronJobs with kubectl. Method: hollow nodes, on which annotations say how pods
 end."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

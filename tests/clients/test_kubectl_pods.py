@@ -1,8 +1,6 @@
 """Goal: kubectl works with real containers: logs, exec, cp, port-forward, attach, run, and a rollout. So do knarr's own
 commands of the same names."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

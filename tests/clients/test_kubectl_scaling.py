@@ -1,7 +1,5 @@
 """What kubectl shows of usage, and what it says to autoscalers. The nodes are hollow: annotations say what pods use."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,8 +1,6 @@
 """Goal: users can manage StatefulSets and DaemonSets with kubectl, and drain a node as far as the disruption budget
 allows. Method: a cluster in this process with hollow nodes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable, Iterator

@@ -1,8 +1,6 @@
 """Goal: the kubectl that went with release 0.3 still works, and keeps the fields that it does not know.
 Method: conda-forge's build of it changes a Deployment."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal: `knarr edit` changes only what the user has changed. Method: sed as the editor."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.kubectl import main
 

@@ -1,8 +1,6 @@
 """Goal: knarr's implementation of kubectl's commands prints what kubectl does, on both streams. Method: the transcripts
 that were recorded with kubectl, played with `knarr` under its name."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Goal: a plan says "cannot tell" where its copy cannot show the outcome, and is quiet about ordinary work. Method: one
 cluster with hollow nodes. A plan takes seconds, so each one changes many objects that are independent."""
 
-from __future__ import annotations
-
 import copy
 import json
 

@@ -1,8 +1,6 @@
 """Goal: a plan predicts a change with real controllers, changes nothing, and lets no Secret or call out. Method: one
 cluster with hollow nodes, an audit log and a webhook. The decisions themselves are tested in tests/unit/planning."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

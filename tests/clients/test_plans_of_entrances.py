@@ -1,8 +1,6 @@
 """Goal: a plan's copy holds all that entrances depend on, and follows a command's writes to it. Method: one cluster
 with hollow nodes. The comparison itself is tested in tests/unit/planning/test_entrances.py."""
 
-from __future__ import annotations
-
 import pytest
 from knarr import Cluster
 

@@ -1,8 +1,6 @@
 """Goal: a plan sees lost paths, missing images, and what a workload's next pod would lack, and is quiet otherwise.
 Method: plans of one cluster with hollow nodes."""
 
-from __future__ import annotations
-
 import pytest
 from knarr import Cluster
 

@@ -1,8 +1,6 @@
 """Goal: the guide's job runner gets every result and every log line, although the server and the agent restart.
 Method: its own code with real containers. They count until the test stops them, so each restart cuts all streams."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

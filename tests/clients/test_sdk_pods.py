@@ -1,8 +1,6 @@
 """Goal: `Client` works with real containers like kubectl: logs, exec, attach, port-forward, cp. Method: a busybox
 pod that serves a page and an echo, with and without an event loop."""
 
-from __future__ import annotations
-
 import socket
 import urllib.request
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Goal: the client side needs nothing that only Linux has. Method: runs the smoke test of the macOS wheel with those
 things hidden, and searches the source for them, which also covers the code that the smoke test does not reach."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

@@ -2,8 +2,6 @@
 hollow nodes: operator.yaml here, and those of well-known projects if WORLD names a directory with them.
 Its README.md has a table of the projects, and its golden.txt lists what a real Kubernetes accepted."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Goal: a short soak passes, and each of its checks can fail. Method: its command, and made-up observations."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Method: runs commands through `without_disk_pressure` of tests/support/lib.sh, with a small tmpfs as TMPDIR.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An audit webhook on loopback."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Headless Chromium and a running `knarr dashboard`, for the dashboard's tests."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ A hollow cluster needs no root and has its own loopback address, so several can 
 containers runs in a separate network namespace (tests/support/hosts.py). All files are in a temporary folder.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

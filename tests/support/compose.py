@@ -1,7 +1,5 @@
 """Runs `knarr compose` with Docker Compose's program on the PATH."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import shlex

@@ -12,8 +12,6 @@ usage: python -m tests.support.composed DATA_DIR ADDRESS PORT [history]
 It answers each command with one line. The first line says that the server is ready.
 """
 
-from __future__ import annotations
-
 import ctypes
 import dataclasses
 import importlib.util

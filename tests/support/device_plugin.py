@@ -1,7 +1,5 @@
 """A device plugin for tests, and a client of the pod-resources socket. tests/peers/devices runs Kubernetes' own."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Runs the examples of a page in docs/, with a directory of the test in place of /etc/knarr."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

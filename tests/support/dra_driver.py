@@ -1,7 +1,5 @@
 """A DRA driver for tests, and claims that are allocated to it. The conformance tests run Kubernetes' own driver."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack

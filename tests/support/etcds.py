@@ -1,7 +1,5 @@
 """A real etcd for tests, with TLS. tests/programs/etcd.sh prints which program is used, unless ETCD names one."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import functools

@@ -1,7 +1,5 @@
 """What another user of the host can do in a directory, if that user knows all names in it."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

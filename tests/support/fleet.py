@@ -5,8 +5,6 @@ kernel ends all its processes and removes their mounts and networks. Waits limit
 same limit suits five hosts and two hundred.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -4,8 +4,6 @@ A request is a marshalled dict with five descriptors: a socket for replies, the 
 standard files. The replies are the command's pid, and then its exit code. The server ends when its client does.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import gc

@@ -3,8 +3,6 @@
 The caller starts the real program whenever a fork could differ from it, and for the first use of each command.
 """
 
-from __future__ import annotations
-
 import marshal
 import os
 import select

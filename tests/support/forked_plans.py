@@ -1,7 +1,5 @@
 """Forks the process of a plan's copy from fork_server.py, for plans that a test makes in its own process."""
 
-from __future__ import annotations
-
 import os
 import signal
 from typing import IO, BinaryIO, NamedTuple

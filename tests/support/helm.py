@@ -1,7 +1,5 @@
 """Objects as Helm writes them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """A stand-in for a cluster's history: recorded changes, and a client that serves them in pages."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """A server with a history in this process, without controllers. Requests pass authorization and the audit log."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A cluster of several hosts with real containers, made with the tests' helpers. Needs root."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

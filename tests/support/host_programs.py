@@ -1,7 +1,5 @@
 """Lets a pod of the busybox image run the machine's own programs, so that no registry is needed."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

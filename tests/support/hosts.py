@@ -5,8 +5,6 @@
 there.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os
@@ -16,6 +14,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from ipaddress import IPv6Address
 from pathlib import Path
+
+lazy from knarr.agent import AgentConfig
+lazy from knarr.agent.daemons.containerd import Containerd
+lazy from knarr.kits.system.paths import short_id
 
 from tests.support.clusters import COMMAND_SECONDS, KNARR, Cluster, Done, confirmed, run
 from tests.support.forked_commands import SET_HOSTNAME
@@ -68,9 +70,6 @@ class HostCluster(Cluster):
 
     @property
     def socket(self) -> str:
-        from knarr.agent import AgentConfig
-        from knarr.agent.daemons.containerd import Containerd
-
         config = AgentConfig(
             kubeconfig=self.kubeconfig, node_name=self.node, node_ip=self.address, data_dir=self.data_dir
         )
@@ -205,8 +204,6 @@ class Traces:
 
     def note(self) -> None:
         """Remember containers, their network namespaces and this node's name for cgroups."""
-        from knarr.kits.system.paths import short_id
-
         tasks = self.cluster.tasks()
         self.names |= {*tasks, f"knarr-{short_id(str(self.cluster.data_dir.resolve()), self.cluster.node)}"}
         if (folder := Path(self.cluster.socket).parent) == Path("/run", folder.name):

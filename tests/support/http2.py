@@ -8,8 +8,6 @@ has one thread and blocks.
     request() --> HEADERS [+ DATA] --> ... frames of any stream ... --> END_STREAM of that stream
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """What tests of ingress need instead of the internet: Traefik's image, the Gateway CRDs, and an ACME server."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

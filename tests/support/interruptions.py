@@ -1,7 +1,5 @@
 """Cuts a command off after each of its writes in turn, runs it again, and compares the end with an undisturbed run."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Runs a test's clusters in namespaces of their own, so that one kill removes their processes, mounts and networks."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import subprocess

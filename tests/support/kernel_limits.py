@@ -1,7 +1,5 @@
 """Raises the limits that all network namespaces of a machine share, so that each simulated host has room."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

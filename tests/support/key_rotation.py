@@ -1,7 +1,5 @@
 """What the tests of key rotations share: hosts that join, copies of credentials, and connections that stay open."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

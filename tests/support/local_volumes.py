@@ -1,7 +1,5 @@
 """Workloads with local volumes on clusters of real containers, and what their directories hold."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """An API server in this process, with nodes on loopback whose responses to a log search the test scripts."""
 
-from __future__ import annotations
-
 import json
 import queue
 import threading

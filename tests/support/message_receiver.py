@@ -1,7 +1,5 @@
 """A receiver of notifications and heartbeats on loopback."""
 
-from __future__ import annotations
-
 import ssl
 import threading
 from collections.abc import Iterator

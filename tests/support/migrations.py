@@ -1,7 +1,5 @@
 """Manifests for migrating a custom resource from v1 to v2."""
 
-from __future__ import annotations
-
 from knarr.client.protocol import Object
 
 

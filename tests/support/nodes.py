@@ -1,10 +1,10 @@
 """Nodes that join a running cluster, each with its own data directory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+lazy from knarr.kits.crypto.certificates import key_hash
 
 from tests.support.clusters import KNARR, Cluster, logs, run
 from tests.support.hosts import HostCluster
@@ -24,8 +24,6 @@ def joined(
 ) -> Iterator[HostCluster]:
     """`knarr join` as a user types it. The node has the same runtime as the first one, and a hostname of its own if
     that has one. namespace: the host's network namespace; empty for a hollow node. mounts: see HostCluster."""
-    from knarr.kits.crypto.certificates import key_hash
-
     hostname = name if isinstance(first, HostCluster) and first.hostname else ""
     made = HostCluster(
         folder,

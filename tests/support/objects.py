@@ -1,7 +1,5 @@
 """The objects that the benchmarks create."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """The files of docs/guides/operators.md, and operators that run as in production."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Its keys are of the same type as knarr's, and its kubelet gets a containerd like knarr's own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -14,20 +12,22 @@ import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from knarr.cluster.address import default_node_ip
 from knarr.cluster.pki.host_certificates import ensure_authority, ensure_token_key
 from knarr.kits.crypto.certificates import PEM, CertificateSpec, make_key, pem_of_key, sign
+lazy from knarr.agent import AgentConfig, remove_node
+lazy from knarr.agent.daemons.containerd import Containerd
+lazy from knarr.agent.host import cni
+lazy from knarr.agent.runtime import RuntimeCallError
+lazy from knarr.agent.runtime.cri import CriRuntime
 
 from tests.support.polling import until
 from tests.support.processes import exit_on_sigterm
 from tests.support.programs import KUBERNETES, Unavailable, program
 from tests.support.servers import free_port, is_listening
 from tests.support.sides import DEFAULT_ACCOUNT, NODE, READY_SECONDS_MAX, Side, load_images, require_containers
-
-if TYPE_CHECKING:
-    from knarr.agent.daemons.containerd import Containerd
 
 ETCD, APISERVER, CONTROLLERS, SCHEDULER = "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"
 CONTROL_PLANE = (ETCD, APISERVER, CONTROLLERS, SCHEDULER)
@@ -99,8 +99,6 @@ class Peer(Side):
         for path, value in self.sysctls.items():
             path.write_text(value)
         if (self.folder / "node").exists():
-            from knarr.agent import remove_node
-
             try:
                 asyncio.run(self._remove_sandboxes())
             finally:
@@ -247,9 +245,6 @@ class Peer(Side):
         self._wait("the node", lambda: b'"reason":"KubeletReady"' in (self.get(f"/api/v1/nodes/{NODE}") or b""), 0.2)
 
     def _containerd(self) -> Containerd:
-        from knarr.agent import AgentConfig
-        from knarr.agent.daemons.containerd import Containerd
-
         data_dir = self.folder / "node"
         return Containerd(
             AgentConfig(kubeconfig=self.kubeconfig, node_name=NODE, node_ip=self.address, data_dir=data_dir)
@@ -257,8 +252,6 @@ class Peer(Side):
 
     def _start_containerd(self) -> str:
         """Returns its endpoint."""
-        from knarr.agent.host import cni
-
         data_dir, runtime = self.folder / "node", self._containerd()
         asyncio.run(runtime.start())
         cni.write(runtime.cni_conf_dir, (POD_CIDR,), "br-bench", data_dir / "ipam")
@@ -267,9 +260,6 @@ class Peer(Side):
 
     async def _remove_sandboxes(self) -> None:
         """`remove_node` removes only an agent's sandboxes. The kubelet's would leave their network namespaces."""
-        from knarr.agent.runtime import RuntimeCallError
-        from knarr.agent.runtime.cri import CriRuntime
-
         containerd = self._containerd()
         await containerd.start()
         runtime = CriRuntime(containerd.endpoint)

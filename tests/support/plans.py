@@ -1,7 +1,5 @@
 """Objects for the tests of `knarr plan`."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Waiting for a condition. The deadline only ends a test that would hang; how fast something is belongs in bench/."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time

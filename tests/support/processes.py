@@ -1,7 +1,5 @@
 """CPU time and resident memory of processes, including threads and living children. Source: proc(5)."""
 
-from __future__ import annotations
-
 import os
 import signal
 import statistics

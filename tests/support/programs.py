@@ -1,7 +1,5 @@
 """The programs that knarr is compared and tested with. tests/programs/get.sh installs those that are missing."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

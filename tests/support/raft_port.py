@@ -1,7 +1,5 @@
 """Tries certificates on a master's Raft port. proto/members.proto defines the frames."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import struct

@@ -1,7 +1,5 @@
 """An image registry that serves an OCI archive, according to OCI's distribution specification."""
 
-from __future__ import annotations
-
 import base64
 import http.server
 import json

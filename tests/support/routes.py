@@ -1,7 +1,5 @@
 """Ingresses with one fault each, and correct ones that resemble them."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 PREFIX = "traefik.ingress.kubernetes.io/"

@@ -1,7 +1,5 @@
 """A real S3 server for tests: SeaweedFS, by default on loopback, with TLS, one bucket and one pair of keys."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reads Prometheus' text format, and asserts what Prometheus requires of it."""
 
-from __future__ import annotations
-
 import re
 
 _SAMPLE = re.compile(r'(\w+)(?:\{((?:\w+="(?:[^"\\]|\\.)*",?)*)\})? (\S+)(?: \d+)?')

@@ -1,7 +1,5 @@
 """Starts an assembled server with a command pipe, for tests and measurements."""
 
-from __future__ import annotations
-
 import random
 import socket
 import subprocess

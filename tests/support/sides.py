@@ -1,7 +1,5 @@
 """What the two compared systems have in common, and knarr's side. peer.py has Kubernetes'."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl
@@ -15,6 +13,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
+
+lazy from knarr.agent import AgentConfig, preflight
+lazy from knarr.agent.daemons.containerd import Containerd, import_images
+lazy from knarr.cluster.address import default_node_ip
 
 from tests.support.http2 import Connection
 from tests.support.programs import KNARR, ROOT, Unavailable
@@ -152,8 +154,6 @@ class Knarr(Side):
 
     def start(self, node: bool) -> None:
         if node:
-            from knarr.cluster.address import default_node_ip
-
             require_containers()
             self.address = default_node_ip()
         self.port = free_port(self.address)
@@ -195,8 +195,6 @@ class Knarr(Side):
 
 def require_containers() -> None:
     """Raises Unavailable if this machine cannot run containers."""
-    from knarr.agent import preflight
-
     problem = preflight(cri=None) if os.geteuid() == 0 else ("containers need root", "")
     if problem:
         raise Unavailable(problem[0])
@@ -212,8 +210,5 @@ def local_images() -> Path:
 
 def load_images(data_dir: Path, kubeconfig: Path, node: str, address: str, archive: Path | None = None) -> None:
     """Import an archive, by default that of the local images, into the containerd of a data directory."""
-    from knarr.agent import AgentConfig
-    from knarr.agent.daemons.containerd import Containerd, import_images
-
     config = AgentConfig(kubeconfig=kubeconfig, node_name=node, node_ip=address, data_dir=data_dir)
     import_images(Containerd(config).endpoint, archive or local_images())

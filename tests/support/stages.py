@@ -3,8 +3,6 @@
 Each entry is the beginning of test ids, relative to tests/. * stands for any text.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -4,8 +4,6 @@ It is knarr's own hollow cluster or, with TARGET_KUBECONFIG=FILE, any other one.
 prove that they expect the behavior of Kubernetes.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

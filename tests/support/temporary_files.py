@@ -3,8 +3,6 @@
 Each store preallocates 64 MiB, and pytest itself keeps all files of its last three runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

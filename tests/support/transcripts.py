@@ -9,8 +9,6 @@ knarr must give the same output. Values that differ between clusters (uids, time
 addresses) are replaced by placeholders before the comparison, see `normalize`.
 """
 
-from __future__ import annotations
-
 import difflib
 import os
 import re

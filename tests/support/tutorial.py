@@ -1,7 +1,5 @@
 """The files and commands of docs/start/tutorial.md, with the output that it shows."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Three masters with virtual addresses, a web server on each, and a client on a fourth host. Needs root."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A cluster of real containers in network namespaces, with pods that serve their own names over HTTP."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

@@ -1,8 +1,6 @@
 """WireGuard links, set up with wg-quick as docs/operating/vpn.md says. It runs wireguard-go if the kernel has no
 module."""
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 That changes only what Python code sees: the kernel and the core are still those of Linux.
 """
 
-from __future__ import annotations
-
 import errno
 import importlib
 import os

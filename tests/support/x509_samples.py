@@ -1,7 +1,5 @@
 """Certificates and signing requests for tests. With the default key, they are the same in every run."""
 
-from __future__ import annotations
-
 import base64
 from datetime import UTC, datetime, timedelta
 from typing import Any

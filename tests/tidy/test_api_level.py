@@ -1,7 +1,5 @@
 """Goal: the Kubernetes release is written once. Method: the code is searched for it and for the releases before it."""
 
-from __future__ import annotations
-
 import re
 
 from knarr.kits.api_level import KUBERNETES, MINOR

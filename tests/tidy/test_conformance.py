@@ -1,7 +1,5 @@
 """The conformance tests that pass are a list that only grows."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

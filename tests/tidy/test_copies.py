@@ -1,8 +1,6 @@
 """Goal: the pager, the accessors of objects and the table of workload kinds each exist once. Method: searches the
 syntax trees of the package for what a copy looks like."""
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

@@ -1,8 +1,6 @@
 """Goal: only a few modules import the core, and its stub matches it. Method: the imports of every module; mypy's
 stubtest, which compares the stub with the built extension; and the classes that the bindings register."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

@@ -1,8 +1,6 @@
 """Goal: everything that the documents mention exists. Method: their links, paths, commands, flags and kinds are
 compared with the repository and the declarations."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import subprocess
@@ -10,8 +8,12 @@ from pathlib import Path
 
 import click
 import pytest
+from knarr.api import all_kinds
+from knarr.cli.verbs import verb_names
+from knarr.kubectl.main import command_names
 
 from tests.support.doc_examples import SECTIONS
+from tools.__main__ import GENERATORS
 from tools.site_hooks import redirects
 
 ROOT = Path(__file__).parents[2]
@@ -100,9 +102,6 @@ def test_pages_that_released_messages_name_lead_to_their_new_place() -> None:
 
 
 def test_the_reference_names_every_command_and_flag() -> None:
-    from knarr.cli.verbs import verb_names
-    from knarr.kubectl.main import command_names
-
     own, kubectl = (REFERENCE / "commands.md").read_text(), (REFERENCE / "kubectl.md").read_text()
     assert not [name for name in command_names() if f"\n## knarr {name}" not in kubectl]
     for verb in verb_names():
@@ -121,8 +120,6 @@ def test_the_python_reference_follows_aliases_and_base_classes() -> None:
 
 
 def test_the_reference_names_every_kind() -> None:
-    from knarr.api import all_kinds
-
     text = (REFERENCE / "kinds.md").read_text()
     assert not [kind.kind for kind in all_kinds() if f"\n| {kind.kind} |" not in text]
 
@@ -139,8 +136,6 @@ def test_the_reference_names_the_endpoints_of_a_node() -> None:
 
 
 def test_the_development_document_names_every_generator() -> None:
-    from tools.__main__ import GENERATORS
-
     text = (ROOT / "docs" / "maintainers" / "development.md").read_text()
     assert not [name for name in GENERATORS if f"`generate {name}`" not in text]
 

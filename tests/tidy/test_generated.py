@@ -1,8 +1,6 @@
 """Goal: all generated files match their sources, and the generators notice when they do not. Method: their own
 `--check`, also with a changed file."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools import committed, gen_endpoints

@@ -1,8 +1,6 @@
 """Goal: the weekly count of instructions fails when a request gets more expensive. Method: compares made-up counts with
 the recorded ones."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -2,8 +2,6 @@
 files. Method: code that serves all kinds is searched for names of kinds, and native functions that only one kind
 uses must be in one place."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ Method: cargo's crate graph is compared with the levels in docs/maintainers/arch
 crate with a pure crate's clippy.toml and one line that reads the clock is linted.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

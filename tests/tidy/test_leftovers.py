@@ -1,7 +1,5 @@
 """Goal: the repository contains nothing unused. Method: checks every tracked file, module and dependency."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

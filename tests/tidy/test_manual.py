@@ -1,7 +1,5 @@
 """Goal: a newcomer finds a short path through the manual, and needs only `knarr` for it. Method: reads the pages."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

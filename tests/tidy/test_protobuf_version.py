@@ -1,8 +1,6 @@
 """Goal: every protobuf version that pyproject.toml allows can import the generated messages. Method: each generated
 module names the oldest version that it accepts."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Goal: only figures from an idle machine and optimised peers are recorded, and a second run does what is missing.
 Method: a temporary repository, a file in place of /proc/stat, and trivial measurements."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from types import SimpleNamespace

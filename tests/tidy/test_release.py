@@ -1,8 +1,6 @@
 """Goal: only a tag that is the version makes a release, with all packages and nothing else, and from workflows that
 nobody else can change. Method: runs deploy/release.sh in a made-up checkout, and reads the repository's settings."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

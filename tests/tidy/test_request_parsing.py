@@ -1,8 +1,6 @@
 """Goal: a request's URL is parsed once, so that what is done is what was authorized. Method: only the files named here
 may read the raw URL or parse a part of it."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Goal: a document shows exactly what was recorded, with its origin. Method: records in a temporary file, and fills a
 text with markers."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.harness import published, results

@@ -1,8 +1,6 @@
 """Goal: a rename cannot silently break a test or benchmark that tests/run.sh does not run. Method: imports their
 modules, and compares the lists of tests with the tree."""
 
-from __future__ import annotations
-
 import pkgutil
 import re
 import sys

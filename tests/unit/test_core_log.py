@@ -1,8 +1,6 @@
 """Goal: the core logs what happens to a Raft group, in the format of Python's lines, at the level that is set.
 Method: real members on loopback, with this process's standard error captured."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """Goal: the fields of tests/api/fields.txt that no larger test uses have their effect. Method: one small case each."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

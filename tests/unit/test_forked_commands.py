@@ -1,7 +1,5 @@
 """Goal: a forked command behaves like the real program. Method: runs both, and compares them."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

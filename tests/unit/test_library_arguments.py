@@ -1,7 +1,5 @@
 """Goal: the public libraries reject an argument of a wrong shape at the call, and name it. Method: ordinary slips."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Goal: the calls of `knarr.raft` behave as documented. Method: a group of one member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import Mock

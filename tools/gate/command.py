@@ -1,7 +1,5 @@
 """The gate's command: chooses the parts that are due, runs them, and gives the verdict."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The runs of all parts in this checkout, and the table that shows them."""
 
-from __future__ import annotations
-
 import json
 import os
 import threading

@@ -1,7 +1,5 @@
 """What the gate runs, and what shows that a part has tested something."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

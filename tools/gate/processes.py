@@ -1,7 +1,5 @@
 """Runs a part's command, passes interruptions on to it, and keeps two gates from running in one checkout."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

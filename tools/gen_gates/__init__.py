@@ -1,8 +1,6 @@
 """Generates what follows from Kubernetes' feature gates: the fields that the server drops, and the page that says what
 knarr does about each gate. It fails if a gate is on and has no line in verdicts.txt."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import Counter

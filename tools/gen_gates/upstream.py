@@ -1,7 +1,5 @@
 """Reads Kubernetes' feature gates, and the fields that they guard, from its sources."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

@@ -15,8 +15,6 @@ There are two files, both zlib over JSON with sorted types:
 `--check` compares the contents, because zlib's bytes may differ between versions.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import zlib

@@ -1,7 +1,5 @@
 """Converts Go declarations to the tables."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from dataclasses import dataclass

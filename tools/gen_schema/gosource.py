@@ -4,8 +4,6 @@ It relies on gofmt's layout: a declaration begins in column 0, a struct ends wit
 field is one line.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The Go modules and packages from which the schema is generated, and how to download them."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

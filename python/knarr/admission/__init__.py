@@ -4,8 +4,6 @@ objects it reads. The Rust core runs the plugin.
 A plugin is a module with a `PLUGIN`. Adding the file is enough.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import importlib
 import pkgutil

@@ -10,18 +10,26 @@ Start reading at `pods/step.py`, which decides what to do (a pure function of po
 This module imports nothing heavy, because the supervisor imports it for `remove_node`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import asyncio
+lazy import os
+
+lazy import uvloop
+
+lazy from knarr.client import load_kubeconfig
+lazy from knarr.network import nft
 
 from .config import SHUTDOWN_SIGNAL, AgentConfig, instance_id
 from .errors import AgentError
-
-if TYPE_CHECKING:
-    from .companion import CompanionTask
+lazy from .companion import CompanionTask
+lazy from .host import requirements
+lazy from .host.paths import cni_bin_dir
+lazy from .main import serve
+lazy from .node import leftovers, lost_node
+lazy from .node.teardown import drain_and_remove
+lazy from .runtime import RuntimeCallError
 
 __all__ = [
     "SHUTDOWN_SIGNAL",
@@ -48,21 +56,11 @@ def run(
     on_ready: called once, when the node is registered and Ready. companions: further tasks to supervise.
     Raises AgentError when the node cannot be started.
     """
-    import os
-
-    import uvloop
-
-    from knarr.client import load_kubeconfig
-
-    from .main import serve
-
     connection = load_kubeconfig(config.kubeconfig)
     # Make new files world-readable, because a container may read its volumes as any user. Private files get an
     # explicit mode.
     os.umask(0o022)
     if config.real:
-        from knarr.network import nft
-
         with suppress(nft.NftError):  # Each part that needs nftables reports the failure itself.
             nft.reserve_context()
     uvloop.run(serve(config, connection, on_ready, companions))
@@ -74,9 +72,6 @@ def preflight(cri: str | None, docker: str | None = None) -> tuple[str, str] | N
     cri: an endpoint, or None for knarr's own containerd.
     docker: the endpoint of a Docker Engine to use instead, or "" for the default one.
     """
-    from .host import requirements
-    from .host.paths import cni_bin_dir
-
     try:
         requirements.require_root()
         if docker is not None:
@@ -101,11 +96,6 @@ def remove_node(
 
     Blocks; repeating it is harmless. Raises AgentError.
     """
-    import asyncio
-
-    from .node.teardown import drain_and_remove
-    from .runtime import RuntimeCallError
-
     config = node_config(data_dir, node_name, cri or "", docker, cni_bin_dir)
     try:
         asyncio.run(drain_and_remove(config))
@@ -117,15 +107,11 @@ def remove_node(
 
 def end_lost_node(data_dir: str, node: str) -> None:
     """Remove the pods and network of a node whose data was deleted. `node` is its id. Blocks. Raises OSError."""
-    from .node import lost_node
-
     lost_node.remove_lost_node(node_config(data_dir, "", ""), node)
 
 
 def remove_leftovers() -> None:
     """Remove the bridge and the rules that a deleted node left in this network namespace."""
-    from .node import leftovers
-
     leftovers.remove(node_config("", "", ""))
 
 

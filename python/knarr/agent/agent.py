@@ -1,7 +1,5 @@
 """Starts the tasks of the agent in order. `parts/` builds the objects that they run."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Helm and `knarr compose` use these labels and annotations to recognize their claims.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Final

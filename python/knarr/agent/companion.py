@@ -1,7 +1,5 @@
 """The interface for other tasks in the agent's process, such as the synchronization of images and keys."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Any

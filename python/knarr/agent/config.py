@@ -1,7 +1,5 @@
 """The settings of an agent. No other module of this package reads flags or the environment."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

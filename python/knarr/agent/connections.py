@@ -7,8 +7,6 @@ The Lease has its own connection so that a renewal never waits behind the status
 Hollow nodes imitate all this (knarr.load.nodes).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -1,7 +1,5 @@
 """Replaces the node's credentials when the cluster rotates its keys or removes a host."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Errors that a user can get when the agent starts."""
 
-from __future__ import annotations
-
 
 class AgentError(Exception):
     """The agent cannot start or continue. `hint` tells the user what to do."""

@@ -1,7 +1,5 @@
 """Events about pods and about the node itself, like those of a kubelet."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 The forwarder is in rust/knarr-gateway/src/forwarder.rs.
 """
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 

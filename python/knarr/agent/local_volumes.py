@@ -11,8 +11,6 @@
 Knows nothing of the API, so `knarr reset` can use it on a stopped host. Everything here blocks.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import logging

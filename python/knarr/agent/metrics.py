@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/kubelet/metrics/metrics.go and pkg/volume/util/metrics.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kits.prometheus import DEFAULT_BUCKETS, Counter, Histogram, exponential_buckets

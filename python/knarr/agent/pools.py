@@ -3,8 +3,6 @@
 All tasks of a pod's worker are charged to the pod's namespace, which knarr.kits.shares calls the tenant.
 """
 
-from __future__ import annotations
-
 from knarr.kits.shares import FairBudget, FairRate, FairSlots, FairThreads
 
 USER_AGENT = "knarr-agent"

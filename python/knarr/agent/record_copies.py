@@ -6,8 +6,6 @@
 Everything here blocks.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

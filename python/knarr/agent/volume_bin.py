@@ -7,8 +7,6 @@ An entry changes its state by a rename, so the change is atomic and needs no fre
 builds its copy here, so an abandoned copy expires like any other entry. Everything here blocks.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

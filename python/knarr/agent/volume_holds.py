@@ -5,8 +5,6 @@ unless it is renewed, so a task that has died never blocks a pod for long. A tas
 check that the hold never expired. The token shows this, because a new hold has a new token.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ Code that several kinds share (the rules of PodSpec, Container, ...) is in `_sha
 `_tables`.
 """
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Completes the declarations of built-in kinds with data from Kubernetes' own tables."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import replace

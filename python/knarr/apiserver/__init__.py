@@ -6,8 +6,6 @@ and controllers do. Start reading at `server.py`. Each cold route is one file in
 pure functions of the declared kinds.
 """
 
-from __future__ import annotations
-
 from knarr.apiserver.options import Options
 from knarr.apiserver.server import ApiServer
 

@@ -1,8 +1,6 @@
 """Loads webhooks and policies from this master's disk, and reloads them when they change. The API cannot see or
 delete them. Source: apiserver `pkg/admission/plugin/{policy,webhook}/manifest`."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

@@ -1,11 +1,8 @@
 """The server's components and settings for the built-in routes. These routes do not get the whole server."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from knarr import _core
 from knarr.apiserver.admission_manifests import AdmissionManifests
@@ -21,9 +18,7 @@ from knarr.apiserver.registry import Registry
 from knarr.apiserver.usage import UsageCache, fetch_metrics
 from knarr.apiserver.volume_metrics import volume_backup_metrics
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.apiserver.log_search.nodes import NodeList
+lazy from knarr.apiserver.log_search.nodes import NodeList
 
 
 class RouteContext:

@@ -1,7 +1,5 @@
 """The pages /statusz and /flagz: text for people, or an object of config.k8s.io for a client that asks for it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime

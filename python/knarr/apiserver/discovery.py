@@ -6,8 +6,6 @@ it from the same paths, `/api` and `/apis`. A kind is given as its declaration's
 group, version, kind, plural, singular, short, categories, namespaced, verbs, subresources.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

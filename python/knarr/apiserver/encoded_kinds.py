@@ -1,16 +1,14 @@
 """The built-in kinds, encoded for the core to compile. Their declarations take 2 MB, which a server needs only at
 startup. To save that memory, another process can run `dump`, and the server only calls `load`."""
 
-from __future__ import annotations
-
 import json
 import marshal
 import pkgutil
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
-if TYPE_CHECKING:
-    from knarr.declare import Plugin
+lazy from knarr.api import all_kinds
+lazy from knarr.declare import Plugin
 
 
 class EncodedKind(NamedTuple):
@@ -26,8 +24,6 @@ class EncodedKind(NamedTuple):
 
 def dump(plugins: Sequence[Plugin], ranges: Mapping[str, Any]) -> bytes:
     """Serialize each kind's document and the names of its hooks. The hooks must be module-level functions."""
-    from knarr.api import all_kinds
-
     return marshal.dumps([(kind.encode(plugins, ranges), _names_of(kind.hooks), kind.kind) for kind in all_kinds()])
 
 

@@ -6,8 +6,6 @@ here. Each check belongs to the step of knarr's startup that does the hook's job
 Source: kube-apiserver, staging/src/k8s.io/apiserver/pkg/server/hooks.go and healthz/healthz.go.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from typing import Final, Literal

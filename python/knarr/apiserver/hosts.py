@@ -5,8 +5,6 @@ Secret kube-system/knarr-host-NAME (`authn/revocation.rs`). Nodes must check the
 cannot read these Secrets. So the latest removals are also listed in kube-system/knarr-keys.
 """
 
-from __future__ import annotations
-
 import base64
 import time
 from collections.abc import Callable, Mapping

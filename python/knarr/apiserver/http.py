@@ -5,8 +5,6 @@ authorization and flow control, on a thread that counts towards the user's share
 request.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The leader creates and repairs the bootstrap objects, and type-checks new polici
 Service default/kubernetes to the masters that can serve. Its writes are refused once another master leads.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import logging
 import threading

@@ -1,7 +1,5 @@
 """Checks the options of lists that Python's routes serve."""
 
-from __future__ import annotations
-
 import re
 
 from knarr.apiserver.http import Request

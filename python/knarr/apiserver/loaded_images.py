@@ -5,8 +5,6 @@ the same tag. The second tag is an ordinary entry in the cluster's list of loade
 a workload or an earlier revision refers to it.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The server's requests to itself. They go through admission and validation, but skip the gateway and authorization."""
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ Each master is probed directly. Heartbeats are not enough: only the leader gets 
 needs seconds to notice a failure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

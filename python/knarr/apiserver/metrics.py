@@ -1,7 +1,5 @@
 """The metrics of a server's store, Raft group, scheduler and aggregator, in Prometheus' text format."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The arguments with which a server is opened and started."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field

@@ -5,8 +5,6 @@ results to the policy's status. The check itself is in knarr-admission (type_che
 of the controller manager; it is here because the server knows all schemas.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice, product

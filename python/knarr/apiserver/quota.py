@@ -3,8 +3,6 @@
 The core enforces the quota (`rust/knarr-machinery/src/quota.rs`). A master of an earlier release publishes no value.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterable

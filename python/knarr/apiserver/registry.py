@@ -1,7 +1,5 @@
 """The served kinds, with the machinery and the gateway that serve them. The server's background tasks build on this."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ A tenant can make a pod very large, and decoding a pod takes twenty times its si
 fields from the JSON text, a page at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 

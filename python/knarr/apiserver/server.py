@@ -1,14 +1,12 @@
 """`ApiServer`: a server assembled from a store, kinds, authentication, authorization, admission and routes."""
 
-from __future__ import annotations
-
 import json
 import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import astuple
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from knarr import _core
 from knarr.admission import configured_plugins
@@ -38,11 +36,9 @@ from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.objects import Object
 from knarr.kits.system.presence import exists
 from knarr.logs.settings import LogSettings
-
-if TYPE_CHECKING:
-    from knarr.apiserver.audit.backend import Backend
-    from knarr.apiserver.streams import StreamRunner
-    from knarr.declare import Kind
+lazy from knarr.apiserver.audit.backend import Backend
+lazy from knarr.apiserver.streams import StreamRunner
+lazy from knarr.declare import Kind
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -401,8 +397,6 @@ class ApiServer:
         return handle
 
     def _start_stream(self, user: User, response: StreamedResponse) -> _core.ResponseStream:
-        from knarr.apiserver.streams import StreamRunner  # only streams need asyncio
-
         with self._streams_lock:
             streams = self._streams = self._streams or StreamRunner()
         body = _core.ResponseStream()

@@ -4,8 +4,6 @@ The service proxy would intercept the traffic to those addresses. Kubernetes mak
 does not know the pod ranges.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network

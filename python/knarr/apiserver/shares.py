@@ -1,7 +1,5 @@
 """Limits each user's share of the routes that Python handles."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter

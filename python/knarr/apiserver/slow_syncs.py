@@ -1,7 +1,5 @@
 """Tells whether the store's disk is slow now. The core's histogram is cumulative, so this module compares samples."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final, NamedTuple

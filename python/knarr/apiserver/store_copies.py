@@ -1,7 +1,5 @@
 """The copies of the store and of the history that knarr leaves in a master's data directory."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Runs the streamed responses of cold routes. They share one event loop, which is started on first use."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import Counter

@@ -5,8 +5,6 @@ upgrade by itself after a countdown (cluster/roles/upgrade_countdown.py). The co
 every release can read.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field

@@ -12,8 +12,6 @@ Hollow nodes are not read. Their pods use what the annotations `knarr.dev/cpu` a
 and 8Mi per container.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import re
@@ -24,14 +22,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+lazy import http.client
+lazy import ssl
 
 from knarr.codec import Quantity, QuantityError
 from knarr.conventions.node_address import node_address
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    import ssl
+lazy from knarr.kits.crypto.tls import client_context  # loads OpenSSL
 
 log = logging.getLogger(__name__)
 
@@ -260,8 +258,6 @@ def agent_address(node: Object) -> tuple[str, int]:
 
 def agent_tls(pki_dir: str | None) -> ssl.SSLContext:
     """A TLS context with the cluster's CA and the API server's kubelet client certificate. Raises OSError."""
-    from knarr.kits.crypto.tls import client_context  # loads OpenSSL
-
     if pki_dir is None:
         raise OSError("this server has no certificate for nodes")
     pki = Path(pki_dir)
@@ -297,8 +293,6 @@ def fetch_from_agent(
 ) -> str:
     """Read a path of a node's HTTPS server, or post a body to it. response_seconds: the timeout once it is connected.
     Raises OSError."""
-    import http.client  # Imported late, because it takes megabytes with ssl and email.
-
     context, (host, port) = agent_tls(pki_dir), agent_address(node)
     connection = http.client.HTTPSConnection(host, port, timeout=timeout_seconds, context=context)
     try:

@@ -1,8 +1,6 @@
 """The metrics of the backups of local volumes. Every master reports them from its own copy of the store, so the series
 go on when the leader changes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 

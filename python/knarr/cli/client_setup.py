@@ -5,13 +5,12 @@ import sys
 from pathlib import Path
 
 from knarr.kits.text.printing import echo
+lazy from knarr.cluster.config import resolve_data_dir
+lazy from knarr.cluster.refusal import Refusal
 
 
 def local_kubeconfig() -> Path:
     """The administrator's kubeconfig in the default data directory."""
-    from knarr.cluster.config import resolve_data_dir
-    from knarr.cluster.refusal import Refusal
-
     try:
         return Path(resolve_data_dir(None)) / "admin.conf"
     except Refusal as refusal:

@@ -1,7 +1,5 @@
 """Colours the state words in a report, if the report goes to a terminal."""
 
-from __future__ import annotations
-
 import re
 from typing import IO, Any, Final
 

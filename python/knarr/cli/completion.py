@@ -1,7 +1,5 @@
 """Shell completion for knarr's own commands: click knows their flags, and kubectl's code finds names in the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The question that `leave` and `down` ask before they delete data, or stop the API."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.kits.system.terminal import is_interactive

@@ -1,7 +1,5 @@
 """Finds the id of a history entry among a command's arguments."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

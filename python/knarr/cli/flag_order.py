@@ -3,18 +3,15 @@
 click wants each option right after the command that declares it, so the words are put into that order first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from knarr.cli.global_flags import ConnectionOption, given_flags
-
-if TYPE_CHECKING:
-    from knarr.kubectl.flags import Flag
+lazy from knarr.kubectl.flags import Flag
+lazy from knarr.kubectl.session import GLOBAL
 
 COMMAND_WORDS: Final = "knarr.command_words"  # The key in click's context for the command's words, e.g. `volume list`.
 TYPED_FLAGS: Final = "knarr.typed_flags"  # The key for the last value of each flag, before click has parsed them.
@@ -97,9 +94,6 @@ def _flag_name(word: str) -> str:
 
 
 def _global_flag(name: str) -> Flag | None:
-    # Imported late, so that the server, controllers and agent do not keep this module in memory.
-    from knarr.kubectl.session import GLOBAL
-
     return next((each for each in GLOBAL if name.replace("_", "-") in (f"--{each.name}", f"-{each.short}")), None)
 
 

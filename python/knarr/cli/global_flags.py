@@ -5,20 +5,17 @@ Decorate a command or its group with `session_flags` and call `open_session`, or
 anywhere on the command line.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from knarr.cli.client_setup import local_kubeconfig
 from knarr.cluster.refusal import Refusal
-
-if TYPE_CHECKING:
-    from knarr.client.kubeconfig import Connection
-    from knarr.kubectl.session import Session
-
+lazy from knarr.client.kubeconfig import ConfigError, Connection
+lazy from knarr.kubectl.errors import CommandError, UsageError
+lazy from knarr.kubectl.flags import parse
+lazy from knarr.kubectl.session import GLOBAL, Session
 
 _KEY: Final = "knarr.global_flags"  # the key of the given flags in click's context
 #: These flags take effect only in requests that are sent through a Session.
@@ -77,10 +74,6 @@ def open_session(namespace: str = "", *, local: bool = True) -> Session:
 
     With `local`, a user without a kubeconfig gets this host's cluster.
     """
-    from knarr.kubectl.errors import UsageError
-    from knarr.kubectl.flags import parse
-    from knarr.kubectl.session import GLOBAL, Session
-
     try:
         line = parse(GLOBAL, [f"--namespace={namespace}", *given_flags()], command="knarr")
     except UsageError as error:
@@ -90,9 +83,6 @@ def open_session(namespace: str = "", *, local: bool = True) -> Session:
 
 def open_connection(*, local: bool = True) -> Connection:
     """The cluster and the user that the running command's flags select. Raises ConfigError, Refusal."""
-    from knarr.client.kubeconfig import ConfigError
-    from knarr.kubectl.errors import CommandError
-
     try:
         return open_session(local=local).connection
     except CommandError as error:

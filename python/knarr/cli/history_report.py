@@ -1,7 +1,5 @@
 """The output of `knarr history`: text for people, and the document for `-o json`. Pure."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -5,8 +5,6 @@ Exit codes: 0 success, 1 failure (`error:` and `hint:` on standard error), 2 inv
 Imports only what every command needs: `knarr get pods` should take no longer than with kubectl.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import os
@@ -16,6 +14,13 @@ from pathlib import Path
 from knarr.cli.client_setup import local_kubeconfig, use_utf8_output
 from knarr.cli.verbs import verb_names
 from knarr.kits.text.printing import echo, print_data
+lazy from knarr import kubectl
+lazy from knarr.cli.colors import highlight
+lazy from knarr.cli.completion import complete
+lazy from knarr.cli.root import root
+lazy from knarr.cluster.refusal import Refusal, os_error_refusal
+lazy from knarr.kubectl import plugins
+lazy from knarr.kubectl.main import with_help_flag
 
 #: Most of kubectl's commands allocate fewer objects than this, so the garbage collector never runs.
 _ALLOCATIONS_BETWEEN_COLLECTIONS = 200_000
@@ -29,23 +34,15 @@ def main() -> None:
     open_standard_files()
     name, arguments = Path(sys.argv[0]).name, sys.argv[1:]
     if "help" in arguments:
-        from knarr.kubectl.main import with_help_flag
-
         arguments = with_help_flag(arguments)
     if not name.startswith("kubectl") and arguments[:1] == ["__complete"] and _complete_own(arguments[1:]):
         return
     if name.startswith("kubectl") or _is_for_kubectl(arguments):
-        from knarr import kubectl
-
         use_utf8_output()
         others = {} if name.startswith("kubectl") else dict.fromkeys(verb_names(), "")
         sys.exit(kubectl.main(arguments, name, local_kubeconfig, others))
 
     gc.set_threshold(*usual_thresholds)
-    from knarr.cli.colors import highlight
-    from knarr.cli.root import root
-    from knarr.cluster.refusal import Refusal, os_error_refusal
-
     try:
         root(arguments, prog_name="knarr")
     except Refusal as refusal:
@@ -60,8 +57,6 @@ def _complete_own(words: list[str]) -> bool:
     """Print the completions of the last word, if it belongs to one of knarr's own commands."""
     if not {*words[:-1]} & {*verb_names()} or _is_for_kubectl(words[:-1]):
         return False
-    from knarr.cli.completion import complete
-
     if (candidates := complete(words[:-1], words[-1])) is not None:
         print_data(candidates)
     return candidates is not None
@@ -71,9 +66,6 @@ def _is_for_kubectl(arguments: list[str]) -> bool:
     """Whether this is a command, alias or plugin of kubectl. knarr's own commands win, without importing kubectl."""
     if {*arguments[:1]} & {*verb_names()}:
         return False
-    from knarr import kubectl
-    from knarr.kubectl import plugins
-
     return kubectl.is_command(arguments) or kubectl.is_alias(arguments) or plugins.find(arguments) is not None
 
 

@@ -1,7 +1,5 @@
 """Runs the command behind `knarr plan` on a copy of the cluster, with the real command's code and flags."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import replace
@@ -24,6 +22,9 @@ from knarr.kubectl.session import GLOBAL, Session
 from knarr.planning import PlanError, PlanReport
 from knarr.planning.harm_types import check_acceptable
 from knarr.planning.rehearsal import Rehearsal, rehearse
+lazy from knarr.cli import plan_compose
+lazy from knarr.cli.plan_compose import ProjectPlan
+lazy from knarr.kubectl.resource.builder import use_kustomization
 
 _EXIT_CODES: Final = {"no-harm": 0, "harm": 2, "cannot-tell": 3}
 _ACTIONS: Final = ("apply", "delete", "drain", "lose", "compose")
@@ -108,7 +109,7 @@ def run(arguments: list[str]) -> int:
 def _command_of(action: str) -> Command:
     """The real command for `action`, with its flags adapted for `knarr plan`."""
     if action == "compose":
-        from knarr.cli.plan_compose import COMMAND as command
+        command = plan_compose.COMMAND
     else:
         command = _LOSE if action == "lose" else import_module(f"knarr.kubectl.commands.{action}").COMMAND
     flags = [replace(each, unsupported=_REJECTED.get(each.name, each.unsupported)) for each in command.flags]
@@ -159,12 +160,8 @@ def _plan(action: str, command: Command, session: Session, line: Line) -> _Plan:
     for name in _OVERRIDDEN.keys() & {each.name for each in command.flags}:
         setattr(flags, name, _OVERRIDDEN[name])
     if "kustomize" in flags and flags.kustomize:
-        from knarr.kubectl.resource.builder import use_kustomization
-
         use_kustomization(flags)
     if action == "compose":
-        from knarr.cli.plan_compose import ProjectPlan
-
         project = ProjectPlan(session, line)
         report, text = project.describe(_rehearse(session, project.namespace, change, project.rehearse))
         return _Plan(report, text, project.refusal)

@@ -1,7 +1,5 @@
 """`knarr plan compose up`: runs `up` on a copy, without building or pulling an image."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import fields, replace
 from typing import Final

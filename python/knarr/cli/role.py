@@ -1,8 +1,6 @@
 """Common code of `knarr server`, `controllers` and `agent`: logging, and reporting a refusal to the supervisor and
 on standard error."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import resource

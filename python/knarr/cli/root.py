@@ -1,8 +1,6 @@
 """knarr's own commands as a click group. It finds the file of a command by name, so that `knarr up` does not import the
 others."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import sys
@@ -19,6 +17,12 @@ from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.text.printing import escape
+lazy from knarr.client.command_headers import one_command
+lazy from knarr.client.recent_commands import note_mistyped
+lazy from knarr.cluster.settings import k3s_settings
+lazy from knarr.kubectl.changing_commands import noted
+lazy from knarr.kubectl.help import similar_commands
+lazy from knarr.kubectl.main import command_names as kubectl_names
 
 #: The sections of `knarr --help`. Add each new command to a section. The help shows the first sentence of the
 #: command's docstring.
@@ -96,10 +100,6 @@ class Verbs(click.Group):
             hint = "run it on a Linux host; `knarr --help` lists the commands that work here"
             raise Refusal(f"`knarr {args[0]}` needs Linux", hint)
         if args[0] not in verb_names() and not args[0].startswith("-") and not ctx.resilient_parsing:
-            from knarr.client.recent_commands import note_mistyped
-            from knarr.kubectl.help import similar_commands
-            from knarr.kubectl.main import command_names as kubectl_names
-
             note_mistyped(f"knarr {args[0]}")
             synonym = _SYNONYMS.get(args[0])
             near = [synonym] if synonym else similar_commands(args[0], [*kubectl_names(), *verb_names()])
@@ -124,8 +124,6 @@ class Verbs(click.Group):
         return str(command.short_help) if command else ""
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        from knarr.kubectl.main import command_names as kubectl_names
-
         with formatter.section("All of kubectl's commands"):
             formatter.write_text(", ".join(kubectl_names()))
         if unavailable := list(filter(_lacks_linux, verb_names())):
@@ -154,8 +152,6 @@ def _noted_if_changing(context: click.Context) -> AbstractContextManager[object]
     only_prints = typed.keys() & {"-h", "--help", *(("-o", "--output") if words == ["tenant"] else ())}
     if " ".join(words) not in _CHANGING or only_prints:
         return nullcontext()
-    from knarr.kubectl.changing_commands import noted
-
     session = open_session(typed.get("-n") or typed.get("--namespace", ""))
     own_kubeconfig = f"{typed['--data-dir']}/admin.conf" if "--data-dir" in typed else ""
     session.flags.kubeconfig = typed.get("--kubeconfig", own_kubeconfig)
@@ -169,15 +165,11 @@ def _history_entry(words: list[str]) -> AbstractContextManager[None]:
     """Group all writes of a command into one entry of the cluster's history."""
     if not words or words[0] in _LONG_RUNNING:
         return nullcontext()
-    from knarr.client.command_headers import one_command
-
     return one_command(" ".join(["knarr", *words]))
 
 
 def _with_k3s_hint(error: click.NoSuchOption | click.BadOptionUsage) -> click.UsageError:
     """If the unknown option is a k3s flag, say what to use instead. Applies to commands that take host settings."""
-    from knarr.cluster.settings import k3s_settings
-
     if error.option_name == "--docker" and isinstance(error, click.BadOptionUsage):
         return click.UsageError(f"{error.message}\nhint: {k3s_settings.DOCKER_HINT}", error.ctx)
     takes_settings = error.ctx is not None and any(each.name == "cluster_cidr" for each in error.ctx.command.params)

@@ -7,38 +7,25 @@ to date.
 Names are imported on first use, so that `import knarr.client` is cheap.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from knarr.client.errors import (
-        AlreadyExists,
-        ApiError,
-        BadRequest,
-        Conflict,
-        ConnectionFailed,
-        Expired,
-        Forbidden,
-        Invalid,
-        NotFound,
-        ServerTimeout,
-        ServiceUnavailable,
-        TooManyRequests,
-        Unauthorized,
-    )
-    from knarr.client.http import HttpClient
-    from knarr.client.informer import Informer
-    from knarr.client.kubeconfig import Connection, load_kubeconfig
-    from knarr.client.protocol import Client, Object, Resource, WatchEvent
-
-_NAMES_BY_MODULE = {
-    "http": ("HttpClient",),
-    "informer": ("Informer",),
-    "kubeconfig": ("Connection", "load_kubeconfig"),
-    "protocol": ("Client", "Object", "Resource", "WatchEvent"),
-}
-_MODULE_OF = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names}
+lazy from knarr.client.errors import (
+    AlreadyExists,
+    ApiError,
+    BadRequest,
+    Conflict,
+    ConnectionFailed,
+    Expired,
+    Forbidden,
+    Invalid,
+    NotFound,
+    ServerTimeout,
+    ServiceUnavailable,
+    TooManyRequests,
+    Unauthorized,
+)
+lazy from knarr.client.http import HttpClient
+lazy from knarr.client.informer import Informer
+lazy from knarr.client.kubeconfig import Connection, load_kubeconfig
+lazy from knarr.client.protocol import Client, Object, Resource, WatchEvent
 
 __all__ = [
     "AlreadyExists",
@@ -63,13 +50,3 @@ __all__ = [
     "WatchEvent",
     "load_kubeconfig",
 ]
-
-
-def __getattr__(name: str) -> object:
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from importlib import import_module
-
-    value: object = getattr(import_module(f"{__name__}.{_MODULE_OF.get(name, 'errors')}"), name)
-    globals()[name] = value
-    return value

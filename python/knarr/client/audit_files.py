@@ -3,22 +3,20 @@
 Each reader returns JSON that refers to no other file, so that it can be handed to another master.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json
 import os
 import re
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from knarr.client.kubeconfig_file import ConfigError
 from knarr.files import kube_file
 from knarr.files.kube_file import FieldSteps, KubeFile, KubeFileError, OneOf, Required, Unsupported
-
-if TYPE_CHECKING:
-    from knarr._core import Transport
+lazy from knarr._core import Transport
+lazy from knarr.client.http import transport
+lazy from knarr.client.kubeconfig import Connection
 
 _STAGES: Final = [OneOf("RequestReceived", "ResponseStarted", "ResponseComplete", "Panic")]
 _RULE: Final = {
@@ -127,9 +125,6 @@ def read_webhook(path: str) -> str:
 
 def webhook_client(kubeconfig: str) -> tuple[Transport, str]:
     """A client that has not connected yet, and the URL. kubeconfig: from `read_webhook`. Raises ConfigError."""
-    from knarr.client.http import transport
-    from knarr.client.kubeconfig import Connection
-
     document = json.loads(kubeconfig)
     cluster, user = document["clusters"][0]["cluster"], document["users"][0]["user"]
     url = urlsplit(cluster["server"])

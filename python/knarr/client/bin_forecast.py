@@ -1,18 +1,14 @@
 """Before claims are deleted, asks their nodes whether their recycle bin is switched on."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.resources import NODES, PERSISTENT_VOLUMES
 from knarr.conventions.volume_backups import host_of, is_local_path
 from knarr.kits.objects import Object, annotations_of, at, is_ready, name_of
-
-if TYPE_CHECKING:
-    from knarr.client.http import HttpClient
+lazy from knarr.client.http import HttpClient
 
 _NODE_SECONDS_MAX: Final = 10.0
 

@@ -1,7 +1,5 @@
 """Tells the API groups of Kubernetes from those of custom resources."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client import resources

@@ -3,13 +3,12 @@
 The headers are those of kubectl (KEP-859). Other servers ignore them.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any, Final
+lazy import hashlib
 
 #: Tasks inherit the headers, but threads and child processes do not.
 _HEADERS: Final[ContextVar[tuple[tuple[str, str], ...]]] = ContextVar("command_headers", default=())
@@ -65,8 +64,6 @@ def command_options(method: str) -> dict[str, Any]:
 
 def entry_of(user: str, session: str) -> str:
     """The id of a session's entry in the history. rust/knarr-machinery/src/entries.rs computes the same."""
-    import hashlib
-
     name = user.encode()
     digest = hashlib.sha256(len(name).to_bytes(8, "little") + name + session.encode()).digest()
     return f"{int.from_bytes(digest[:8], 'little') >> 24:010x}"

@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/wait`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final

@@ -3,8 +3,6 @@
 What the cluster retries, such as a failed pull or a crashing init container, can still succeed, and is no dead end.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Searches the history for the user request that caused a controller to delete an object."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import timedelta
 from typing import Final

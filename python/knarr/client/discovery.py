@@ -1,7 +1,5 @@
 """Finds out which kinds a server has, from aggregated discovery, and resolves the names that people use for them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Source: kubectl `pkg/drain/filters.go` and `drain.go`.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import AsyncIterator, Callable

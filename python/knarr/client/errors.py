@@ -5,8 +5,6 @@ The class depends on the `reason` of the Status, never on its text. A response w
 an empty body) is classified by its HTTP code. Source: apimachinery `pkg/apis/meta/v1/types.go`, StatusReason.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

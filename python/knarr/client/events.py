@@ -7,8 +7,6 @@ in 5 minutes. Second, if more than 10 events within 10 minutes differ only in th
 patch. Source: client-go `tools/record/events_cache.go`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import OrderedDict

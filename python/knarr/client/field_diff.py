@@ -1,7 +1,5 @@
 """The fields in which two versions of an object differ. Pure, and needs no schema, so it works for any kind."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

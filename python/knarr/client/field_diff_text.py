@@ -1,10 +1,9 @@
 """Field changes as text for people. Whatever the objects hold, no result contains a control character."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, Final
+lazy from difflib import SequenceMatcher
 
 from knarr.client.field_diff import FieldChange
 
@@ -81,8 +80,6 @@ def _common_length(old: Sequence[str], new: Sequence[str]) -> int:
 
 def _line_diff(old_text: str, new_text: str) -> list[str]:
     """Removed and added lines, with one line of context around each run of them."""
-    from difflib import SequenceMatcher
-
     if old_text.removesuffix("\n") == new_text.removesuffix("\n"):
         mark = "+" if new_text.endswith("\n") else "-"
         return [f"{mark} (the newline at the end)"]

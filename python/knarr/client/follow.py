@@ -4,19 +4,14 @@ The core lists, watches and resumes (rust/knarr-client/src/follow.rs). The follo
 has changed, once for all changes since the last notification.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from knarr.client.http import HttpClient
 from knarr.client.looping import completion_queue
 from knarr.client.protocol import Resource
 from knarr.kits.log_format import library_logger
-
-if TYPE_CHECKING:
-    from knarr._core import View
+lazy from knarr._core import View
 
 _log = library_logger(__name__)
 

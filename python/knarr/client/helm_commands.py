@@ -11,8 +11,6 @@ it creates a hook:
     test        writes that keep the status
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The server returns single changes, newest first and in pages. The changes of one
 grouped into an entry here. Users and programs choose most of the texts, so escape them for a terminal.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass

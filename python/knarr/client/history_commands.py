@@ -4,8 +4,6 @@ The stored entries are not changed, so this also works with the history and the 
 helm_commands.py decides which changes belong together.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

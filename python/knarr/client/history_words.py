@@ -1,7 +1,5 @@
 """The wording with which `knarr why` and the dashboard describe a change in the history. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

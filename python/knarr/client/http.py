@@ -6,8 +6,6 @@ requests that got 429 or 503 with Retry-After. A write that the server may have 
 caller must read the current state and decide again.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 import time
@@ -25,6 +23,7 @@ from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.outages import retry_read
 from knarr.client.protocol import Object, Params, PatchBody, PatchType, Preconditions, Resource, WatchEvent
 from knarr.client.wire import Blocking, Wire
+lazy from knarr.client.looping import AsyncioWire
 
 PATCH_TYPES: Final[dict[str, str]] = {
     "json": "application/json-patch+json",
@@ -108,8 +107,6 @@ class HttpClient:
         self.transport = self._connect()
         _clients.add(self)
         if wire is None:
-            from knarr.client.looping import AsyncioWire
-
             wire = AsyncioWire()
         self.wire = wire
         self.timeout_seconds = _READ_TIMEOUT  # the timeout for one response of `call` and `request`

@@ -1,7 +1,5 @@
 """The headers with which a client acts as another user. Source: client-go `transport/round_trippers.go`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from urllib.parse import quote
 

@@ -15,8 +15,6 @@ starts at 0.8 s and doubles up to 30 s, with jitter, as in client-go's reflector
 back-off starts at 0.2 s.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -3,8 +3,6 @@
 The core evaluates a template, and this module formats the results as kubectl does.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ HTTPS_PROXY and NO_PROXY apply if `proxy-url` is not set. The old `auth-provider
 supports, are refused with an error that names `auth-provider`.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json
@@ -16,6 +14,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import urlsplit
+lazy import socket
+lazy from difflib import get_close_matches
+lazy from ipaddress import ip_address, ip_network
 
 from knarr.client.impersonation import Headers, with_impersonation
 from knarr.client.kubeconfig_file import SECTIONS, read
@@ -137,8 +138,6 @@ def in_cluster(folder: Path = IN_CLUSTER) -> Connection:
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
     """`; did you mean 'x'?`, or "" if there is no similar word."""
-    from difflib import get_close_matches
-
     found = get_close_matches(word, list(known), 1)
     return f"; did you mean {found[0]!r}?" if found else ""
 
@@ -317,9 +316,6 @@ def proxy_of_environment(server: str) -> str:
 def _is_this_host(host: str) -> bool:
     """Whether `host` is one of this machine's addresses. Every client inside a cluster connects to such an address,
     to reach either the local server or the forwarder to the masters."""
-    import socket
-    from ipaddress import ip_address
-
     try:
         address = ip_address(host)
     except ValueError:
@@ -336,8 +332,6 @@ def _is_this_host(host: str) -> bool:
 
 
 def _in_network(host: str, network: str) -> bool:
-    from ipaddress import ip_address, ip_network
-
     try:
         return ip_address(host) in ip_network(network, strict=False)
     except ValueError:

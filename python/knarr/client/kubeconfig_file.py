@@ -3,8 +3,6 @@
 Source: client-go `tools/clientcmd/api/v1/types.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final

@@ -5,8 +5,6 @@ has used up its share, its events are queued undecoded. The queue keeps only the
 and small objects are never queued.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,13 +1,12 @@
 """Where the cluster on this host keeps its kubeconfig, for users who have none of their own."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final
 
 from knarr.client.kubeconfig_file import ConfigError
 from knarr.kits.system.bounded_read import read_file
+lazy from knarr.files.own_files import FileError, syntax_trees
 
 ROOT_DATA_DIR: Final = "/var/lib/knarr"
 HOST_CONFIG: Final = "/etc/knarr/config.yaml"
@@ -26,8 +25,6 @@ def admin_kubeconfig() -> Path:
     """The kubeconfig of this user's cluster on this host. It may not exist. Raises ConfigError."""
     if os.geteuid() != 0 or not os.path.isfile(HOST_CONFIG):
         return Path(default_data_dir(), ADMIN_KUBECONFIG)
-    from knarr.files.own_files import FileError, syntax_trees
-
     try:
         entries = [entry for root in syntax_trees(read_file(HOST_CONFIG)) for entry in root.entries]
     except FileError as error:

@@ -1,7 +1,5 @@
 """Searches the logs that a knarr cluster stores. `Client.search_logs` and `knarr logs` are built on it."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncGenerator, Callable, Mapping

@@ -1,7 +1,5 @@
 """Waits for the core in an asyncio loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The times that people give in flags and arguments, such as `--since`, `--until` and `--at`."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, time, timedelta
 from typing import Final

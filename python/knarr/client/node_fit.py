@@ -1,8 +1,6 @@
 """Whether a pod could run on a given node. It covers the common rules of the scheduler, but not those between pods,
 such as anti-affinity. `knarr plan` runs the scheduler itself."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 

@@ -3,8 +3,6 @@
 The mark prevents mistakes, but proves nothing. It has checksums instead of names, because every server sees it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -4,8 +4,6 @@ A read is repeated for half a minute if the server does not respond, is overload
 never repeated, because they may have taken effect.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Awaitable, Callable

@@ -7,19 +7,15 @@ page. They are for callers that block, that use the server's local API, or that 
 error like any other.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.client.errors import ApiError
 from knarr.codec import json_loads
 from knarr.kits.objects import Object, at
-
-if TYPE_CHECKING:
-    from knarr.client.http import HttpClient
-    from knarr.client.protocol import Client, Params, Resource
+lazy from knarr.client.http import HttpClient
+lazy from knarr.client.protocol import Client, Params, Resource
 
 Query = dict[str, str]
 

@@ -4,8 +4,6 @@ The server serves the whole API as of an earlier time below one path prefix. `cl
 that adds this prefix to each request, so all code that reads objects can use that client.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from datetime import datetime

@@ -4,8 +4,6 @@ Objects are plain dicts, as in JSON. Nothing here does I/O. Methods raise `knarr
 subclasses.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache

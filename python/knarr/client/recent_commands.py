@@ -7,8 +7,6 @@ A command is noted when it starts, because it may be killed. The command line no
 client, which may make thousands of calls, notes them in its process.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections import deque
@@ -17,6 +15,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
+lazy import hashlib
 
 from knarr.client.command_headers import are_sessions_reported, new_session, reporting_sessions
 from knarr.client.kubeconfig import Connection
@@ -84,8 +83,6 @@ def check_file() -> None:
 
 
 def _fingerprint(connection: Connection) -> str:
-    import hashlib
-
     cluster = (connection.servers, connection.ca)
     user = (connection.certificate, connection.token_file or connection.token, connection.exec, connection.headers)
     return hashlib.sha256(repr((cluster, user, connection.basic.partition(":")[0])).encode()).hexdigest()[:16]

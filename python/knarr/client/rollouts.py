@@ -1,7 +1,5 @@
 """How far a rollout is, and how to undo one. Source: kubectl `pkg/polymorphichelpers/{rollout_status,rollback}.go`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

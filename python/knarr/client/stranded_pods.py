@@ -1,7 +1,5 @@
 """Finds the pods of a drain whose successors could run on no other node. It reads only standard objects."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Sequence
 from typing import NamedTuple

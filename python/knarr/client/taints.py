@@ -1,7 +1,5 @@
 """Taints in the syntax of `kubectl taint`: `KEY[=VALUE]:EFFECT`, or a key alone."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.errors import InputError

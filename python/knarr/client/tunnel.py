@@ -3,8 +3,6 @@
 `proxy` forwards all headers and protocol upgrades unchanged. `join` reads the Date header.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -20,6 +18,7 @@ from math import ceil
 from tempfile import NamedTemporaryFile
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
+lazy from email.utils import parsedate_to_datetime
 
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.kits.crypto.tls import client_context, unverified_context
@@ -139,8 +138,6 @@ class Tunnel:
 
 async def server_time(connection: Connection, timeout_seconds: float) -> datetime | None:
     """The time on the server's clock, if its responses state it. Raises OSError, EOFError, ValueError."""
-    from email.utils import parsedate_to_datetime
-
     tunnel = Tunnel(connection)
     async with asyncio.timeout(timeout_seconds):
         reader, writer, identity = await tunnel.open()

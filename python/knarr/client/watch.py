@@ -1,7 +1,5 @@
 """Watches that outlast one request: the changes of a collection, and the states of one object."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import AsyncGenerator

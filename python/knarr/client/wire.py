@@ -6,8 +6,6 @@ wire, `finish` runs such a coroutine to completion without an event loop. The as
 because importing asyncio takes longer than most commands.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, Protocol

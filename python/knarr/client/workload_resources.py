@@ -1,7 +1,5 @@
 """The resources of the kinds in conventions/workload_kinds.py."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from knarr.client.protocol import Resource

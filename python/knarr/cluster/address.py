@@ -1,7 +1,5 @@
 """Detects this host's address."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import ipaddress

@@ -1,7 +1,5 @@
 """The shared steps that set up a control plane in one process, for `Cluster`, `knarr envtest` and `knarr plan`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

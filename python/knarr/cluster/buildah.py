@@ -1,7 +1,5 @@
 """Makes buildah build a Dockerfile as Docker would."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

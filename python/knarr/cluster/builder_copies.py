@@ -4,8 +4,6 @@ The last builds of each repository stay, because they hold the builder's cached 
 them. Only recorded images are touched, and only under the recorded name.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections import Counter, defaultdict

@@ -1,18 +1,14 @@
 """Runs a function in a short-lived child process."""
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import json
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.cluster.refusal import Refusal, os_error_refusal
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import ChildError
+lazy from knarr.cluster.documents import ChildError
 
 _MFD_CLOEXEC: Final = 1
 

@@ -5,8 +5,6 @@ The settings are saved in `config.json` in the data directory. So each role can 
 `config.copy` is read instead.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os
@@ -42,17 +40,18 @@ from knarr.cluster.settings.declarations import FORMAT
 from knarr.cluster.settings.declarations import Config as Config
 from knarr.cluster.settings.setting import AUTO, OFF
 from knarr.cluster.settings.validation import validate
+lazy from knarr.cluster.settings import exported_kubeconfig
 
 # Validators for the values in config.json, by the annotation of their field.
-JSON_TYPES: dict[str, Callable[[Any], bool]] = {
-    "str": lambda value: isinstance(value, str),
-    "str | None": lambda value: value is None or isinstance(value, str),
-    "int": lambda value: type(value) is int,
-    "int | None": lambda value: value is None or type(value) is int,
-    "bool": lambda value: isinstance(value, bool),
-    "tuple[str, ...]": lambda value: isinstance(value, list) and all(isinstance(item, str) for item in value),
+JSON_TYPES: dict[object, Callable[[Any], bool]] = {
+    str: lambda value: isinstance(value, str),
+    str | None: lambda value: value is None or isinstance(value, str),
+    int: lambda value: type(value) is int,
+    int | None: lambda value: value is None or type(value) is int,
+    bool: lambda value: isinstance(value, bool),
+    tuple[str, ...]: lambda value: isinstance(value, list) and all(isinstance(item, str) for item in value),
 }
-FIELD_VALIDATORS = {field.name: JSON_TYPES[str(field.type)] for field in dataclasses.fields(Config)}
+FIELD_VALIDATORS = {field.name: JSON_TYPES[field.type] for field in dataclasses.fields(Config)}
 FIELD_VALIDATORS["role"] = lambda value: value in ("master", "node")
 
 
@@ -112,8 +111,6 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
     config = validate(Config(**{name: value for name, value in values.items() if name in DEFAULTS}))
     if config.master and config.kubeconfig and config.kubeconfig != saved.get("kubeconfig"):
-        from knarr.cluster.settings import exported_kubeconfig
-
         exported_kubeconfig.check(Path(config.kubeconfig))
     backup_settings.check_changes(config, saved)
     volume_backup_settings.check_changes(config, saved)

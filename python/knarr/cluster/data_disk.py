@@ -4,8 +4,6 @@
 the mount point. The record is not inside the mount point, because some file systems need that directory to be empty.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -4,8 +4,6 @@ Import this module only under `TYPE_CHECKING`, so that it costs no process any m
 as optional, because those documents may be empty or come from an earlier release.
 """
 
-from __future__ import annotations
-
 from typing import Any, NotRequired, TypedDict
 
 

@@ -3,12 +3,10 @@
 The commands only begin a change of the key, and wait. The masters carry the change out (apiserver/encryption).
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from knarr.client.errors import ApiError
 from knarr.cluster.api.admin_client import call, require_master, translate_api_errors
@@ -19,9 +17,7 @@ from knarr.cluster.waiting import Say, wait_until
 from knarr.files import encryption_file
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import EncryptionStatus
+lazy from knarr.cluster.documents import EncryptionStatus
 
 PATH = "/knarr/v1/encryption"
 # The longest wait without progress. Purging old values from the store's files takes as long as a snapshot.

@@ -5,14 +5,13 @@ Before that CA is replaced, the id is saved in `Config.cluster_id`, which reache
 the id survives a rotation, a recovery and a restore. Only a restored copy gets a new id.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 from typing import Final
 
 from knarr.cluster.config import Config
 from knarr.cluster.settings import synced
+lazy from knarr.kits.crypto.pem import certificate_key_digest  # loads OpenSSL
 
 DIGITS: Final = 10
 COPY_PREFIX: Final = "copy-"
@@ -31,8 +30,6 @@ def cluster_id(config: Config) -> str:
 
 def id_of_authority(bundle: bytes) -> str:
     """The id of a cluster that has no saved id, from its `ca.crt`; "" if that is damaged."""
-    from knarr.kits.crypto.pem import certificate_key_digest  # loads OpenSSL
-
     try:
         return certificate_key_digest(bundle.decode())[:DIGITS]
     except ValueError:

@@ -3,8 +3,6 @@
 Both builders export the image as an archive, which is then loaded like any other archive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -4,8 +4,6 @@ The nodes may have the only copies of an image. So the last build of each reposi
 `knarr image prune`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

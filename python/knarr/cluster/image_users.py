@@ -1,7 +1,5 @@
 """Warns of pods that will not get a newly loaded image. Each warning gives the reason, and a command as a fix."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Final
 
@@ -15,6 +13,7 @@ from knarr.containerd import full_name
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS, ROLLOUT_KINDS
 from knarr.kits.objects import is_active
 from knarr.values import selector_text
+lazy from knarr.diagnosis.run import checked_restart_hint
 
 _USERS: Final = (*workload_resources(ROLLOUT_KINDS), CRON_JOBS, PODS)
 _WITHOUT_WORKLOAD: Final = "!pod-template-hash,!controller-revision-hash,!job-name"
@@ -91,8 +90,6 @@ class _User:
             if status["name"] == container and status.get("imageID")
         }
         if digests - {each.rpartition(":")[2] for each in (entry.digest, image_id)}:
-            from knarr.diagnosis.run import checked_restart_hint  # Imported late: most builds do not need it.
-
             is_pod = self._resource == PODS
             restart = "delete the pod, and create it again" if is_pod else f"knarr rollout restart {self._target}"
             yield self._warning(

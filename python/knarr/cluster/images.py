@@ -4,8 +4,6 @@ The archive is loaded into the runtime of this host's node, and its images are a
 nodes do the rest (knarr.agent.images.sync). The Node objects show which node has which images.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

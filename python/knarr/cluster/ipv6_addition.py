@@ -1,8 +1,6 @@
 """`knarr ranges add` for IPv6. All checks come before the first write, and each write is skipped once it is done, so
 the command can be repeated."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple

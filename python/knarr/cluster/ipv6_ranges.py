@@ -1,7 +1,5 @@
 """Reads the IPv6 ranges of the running cluster."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.cluster.api.admin_client import SECONDS_MAX, call

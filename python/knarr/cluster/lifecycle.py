@@ -5,15 +5,12 @@ unit, the unit runs the supervisor, which writes the reason for a failed start t
 a supervisor, which leaves the terminal's session and reports through a pipe, like a role (notify.py).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
 import signal
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr.cluster import data_disk
 from knarr.cluster.child import run_in_child
@@ -41,9 +38,17 @@ from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 from knarr.kits.system.relaunch import is_single_threaded, relaunch, replace_descriptors
 from knarr.kits.text.printing import echo
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import StartReport
+lazy from knarr.agent import AgentError, end_lost_node, remove_node
+lazy from knarr.cluster import checks, store_guard
+lazy from knarr.cluster.api import majority
+lazy from knarr.cluster.documents import StartReport
+lazy from knarr.cluster.pki import key_file
+lazy from knarr.cluster.pki.prepare import prepare
+lazy from knarr.cluster.status import pool_change
+lazy from knarr.cluster.status.readiness import await_ready  # loads HTTP and TLS
+lazy from knarr.cluster.supervision import node_netns
+lazy from knarr.cluster.welcome import next_steps
+lazy from knarr.network.remove import remove_network
 
 DOWN_SECONDS_MAX = 90.0 + handover.SECONDS_MAX
 
@@ -89,8 +94,6 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
 
 
 def say_next_steps(config: Config, say: Say) -> None:
-    from knarr.cluster.welcome import next_steps  # A detached supervisor does not need it.
-
     say("\n".join(next_steps(config)))
 
 
@@ -146,8 +149,6 @@ def _replaced_pool(config: Config) -> tuple[str, ...]:
 
 def _report_lost_addresses(config: Config, former_pool: tuple[str, ...], say: Say) -> None:
     def report() -> None:
-        from knarr.cluster.status import pool_change
-
         pool_change.report(config, former_pool, say)
 
     if former_pool:
@@ -160,11 +161,8 @@ def _report_lost_addresses(config: Config, former_pool: tuple[str, ...], say: Sa
 def prepare_start(config: Config) -> None:
     """Check for problems that would occur later, then create what the roles need. The imports here are local, because a
     detached supervisor does not need them and should not load them."""
-    from knarr.cluster.pki.prepare import prepare
 
     def check_store() -> None:
-        from knarr.cluster import store_guard
-
         store_guard.check(config)
 
     try:
@@ -183,9 +181,6 @@ def run_preflight(config: Config, say: Say) -> None:
     """Check the host before anything is changed, and pass warnings to `say`. Raises Refusal."""
 
     def check_host() -> None:
-        from knarr.cluster import checks
-        from knarr.cluster.pki import key_file
-
         key_file.check_key_file(config)
         checks.require_checks_pass(config, say)
 
@@ -194,8 +189,6 @@ def run_preflight(config: Config, say: Say) -> None:
     store_settings.check_etcd(config)
     refuse_abandoning_pods(config)
     if config.real and os.geteuid() == 0 and shutil.which("ip"):  # `check_host` reports a lack of root or `ip`.
-        from knarr.cluster.supervision import node_netns
-
         node_netns.check_available(config)
     if exists(config.paths.run):
         lock = try_lock(config)
@@ -221,8 +214,6 @@ def refuse_abandoning_pods(config: Config) -> None:
         changed.append("--cri")
     if not changed:
         return
-    from knarr.cluster.supervision import node_netns
-
     if (namespace := node_netns.find(before)) is not None:
         os.close(namespace)
         raise Refusal(
@@ -274,8 +265,6 @@ def fork_supervisor(config: Config, say: Say, reuse_modules: bool) -> None:
     if child == 0:
         os.close(reader)
         supervise_detached(config, writer, reuse_modules)
-    from knarr.cluster.status.readiness import await_ready  # loads HTTP and TLS, which a supervisor does not need
-
     os.close(writer)
     os.set_blocking(reader, False)
     is_ready = False
@@ -295,7 +284,6 @@ def fork_supervisor(config: Config, say: Say, reuse_modules: bool) -> None:
 
 def await_supervisor(config: Config, say: Say, supervisor: Process | None) -> None:
     """Wait until the cluster serves under a supervisor that is not our child. Raises SupervisorEnded, Refusal."""
-    from knarr.cluster.status.readiness import await_ready
 
     def announced() -> bool:
         if supervisor is None or not supervisor.alive():
@@ -372,8 +360,6 @@ def warn_of_lost_majority(config: Config, say: Say) -> bool:
     """Warn if the masters have no majority once this host stops. Returns whether it has warned."""
     if not config.master or role_process(config, "server") is None:
         return False
-    from knarr.cluster.api import majority
-
     if warning := majority.stop_warning(config):
         say(f"warning: {warning}")
     return bool(warning)
@@ -381,8 +367,6 @@ def warn_of_lost_majority(config: Config, say: Say) -> bool:
 
 def down(config: Config, say: Say) -> None:
     """Stop the servers, then remove the pods and the node's network. Idempotent."""
-    from knarr.cluster.supervision import node_netns
-
     with ExitStack() as stack:
         # Open the network namespace first, because it may disappear once its processes have stopped.
         node = node_netns.find(config)
@@ -428,10 +412,6 @@ def tear_down_node(config: Config, node: int | None, say: Say) -> None:
 
     The network is removed last, because it includes the owner mark. A retry needs that mark to recognize the namespace.
     """
-    from knarr.agent import AgentError, remove_node
-    from knarr.cluster.supervision import node_netns
-    from knarr.network.remove import remove_network
-
     if node is None and node_netns.recorded_inode(config) is not None:
         say("the node's network namespace was not found; stopping its pods without it")
     with node_netns.enter(node):
@@ -449,10 +429,6 @@ def tear_down_node(config: Config, node: int | None, say: Say) -> None:
 def remove_orphaned_cluster(directory: str, say: Say) -> bool:
     """Remove what is left of a cluster whose data directory was deleted while it was running. Returns False if this
     network namespace has no trace of that cluster."""
-    from knarr.agent import end_lost_node
-    from knarr.cluster.supervision import node_netns
-    from knarr.network.remove import remove_network
-
     node = node_netns.orphaned_node_id(directory) if os.geteuid() == 0 else ""
     if not node:
         return False

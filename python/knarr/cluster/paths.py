@@ -1,7 +1,5 @@
 """The layout of a data directory."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path

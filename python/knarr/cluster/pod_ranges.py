@@ -1,7 +1,5 @@
 """Adds address ranges for pods to a running cluster, and counts how much of them the nodes have taken."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import TYPE_CHECKING, NamedTuple
@@ -25,6 +23,8 @@ from knarr.network.pod_routes.pod_ranges import (
     parse_range,
 )
 from knarr.network.values import ignore_warning, parse_address, parse_each, parse_network
+lazy from knarr.cluster.checks.network import overlapping_routes
+lazy from knarr.cluster.settings.virtual_settings import addresses_by_flag
 
 if TYPE_CHECKING:
     from knarr.cluster.status.document import PodRangeShortage
@@ -135,17 +135,12 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> bool:
 
 def check_virtual_addresses(config: Config, network: IPv4Network | IPv6Network) -> None:
     """Raises Refusal if a pod or a Service in this range could take a virtual address."""
-    # `knarr status` starts faster without this import.
-    from knarr.cluster.settings.virtual_settings import addresses_by_flag
-
     for flag, addresses in addresses_by_flag(config):
         if inside := [each for each in addresses if ip_address(each) in network]:
             raise Refusal(f"{network} contains {inside[0]}, an address of {flag}", OTHER_RANGE_HINT)
 
 
 def check_routes(config: Config, network: IPv4Network | IPv6Network, warn: Callable[[str], None]) -> None:
-    from knarr.cluster.checks.network import overlapping_routes  # `knarr status` starts faster without this import
-
     text = str(network)
     overlaps = overlapping_routes({"the range": text}, family_of(text)) if config.real and config.cri is None else []
     if errors := [each.message for each in overlaps if each.status == "error"]:

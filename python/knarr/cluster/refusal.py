@@ -1,7 +1,5 @@
 """The error for a user when something cannot be done: one line with the reason, and one with what to do."""
 
-from __future__ import annotations
-
 import errno
 import os
 

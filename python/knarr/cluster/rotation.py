@@ -4,14 +4,11 @@ Its only state is the cluster's Secret, which it updates by compare-and-swap. So
 moment, and continued on any master.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, NotFound
@@ -43,9 +40,7 @@ from knarr.kits.crypto.pem import key_id_of_secret
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object, condition, namespaced_name
 from knarr.kits.text.timestamps import format_time, parse_time
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import LaggardEntry, RotationStatus
+lazy from knarr.cluster.documents import LaggardEntry, RotationStatus
 
 SECRETS = f"/api/v1/namespaces/{NAMESPACE}/secrets"
 FOLLOWED_KEY = "followed"  # A key in the Secret. Its value is SERIAL:TIME, when all hosts had reached `renewed`.

@@ -4,8 +4,6 @@ Only a start reads the file and detects the address. The result is saved, and th
 saved settings. So a role that restarts never sees a half-edited file.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os
@@ -46,6 +44,8 @@ from knarr.cluster.settings.validation import check_grace_fits, validate
 from knarr.cluster.waiting import Say
 from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
+lazy from knarr.cluster.settings import virtual_settings
+lazy from knarr.cluster.settings.authentication import check_issuers_differ  # loads the core
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,8 +172,6 @@ def configure(request: RequestedSettings, say: Say) -> Config:
         for warning in exposed_files.warnings(config):
             say(f"warning: {warning}")
         if config.service_account_issuer:
-            from knarr.cluster.settings.authentication import check_issuers_differ  # loads the core
-
             check_issuers_differ(config, security.saved_file_contents(config))
         backup_settings.require_encryption_for_new_bucket(config, saved_settings(request.data_dir), request.values)
         config = synced.mark_changed(config, request.values.keys() & declarations.SYNCED)
@@ -232,8 +230,6 @@ def report_removed_keys(config: Config, before: Config, request: RequestedSettin
 
 def check_virtual_addresses(config: Config, before: Config | None, say: Say) -> None:
     if config.has_virtual_addresses and config.master:
-        from knarr.cluster.settings import virtual_settings
-
         virtual_settings.check_changes(config, before, say if len(masters.known_addresses(config)) > 1 else None)
 
 

@@ -4,8 +4,6 @@ The command runs on one stopped master, and changes that master's settings at th
 where it was. The old data is also kept afterwards: an embedded store moves to `store.old`, and etcd keeps its keys.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import secrets
 import shlex
@@ -28,6 +26,7 @@ from knarr.cluster.settings.validation import validate
 from knarr.cluster.supervision.processes import role_process, supervisor_of
 from knarr.cluster.waiting import Say
 from knarr.kits.system.presence import exists, is_dir
+lazy from knarr import _core
 
 
 def copy(source: str, target: str, given: Mapping[str, Any], say: Say) -> None:
@@ -53,8 +52,6 @@ def copy(source: str, target: str, given: Mapping[str, Any], say: Say) -> None:
 
 def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> None:
     """Copy the embedded store of `config` into etcd, and switch the master to etcd."""
-    from knarr import _core
-
     if config.store:
         raise Refusal(f"the cluster in {config.data_dir} already has its data in {config.store}", "leave it there")
     files: dict[str, Any] = {
@@ -91,8 +88,6 @@ def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say
 
 def copy_from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -> None:
     """Copy the data of `config` from etcd into its data directory, and switch the master to the embedded store."""
-    from knarr import _core
-
     if not config.store:
         raise Refusal(f"the cluster in {config.data_dir} has an embedded store", "name the other one with --from")
     prefix = given.get("store_prefix") or config.store_prefix

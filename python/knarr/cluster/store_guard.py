@@ -1,7 +1,5 @@
 """Keeps a master from serving a store that is lost, rolled back, or no longer part of the cluster."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import re
@@ -14,6 +12,8 @@ from knarr.cluster.backup import backup_state
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.kits.system.presence import exists
+lazy from knarr import _core
+lazy from knarr.agent.node.duplicate import duplicate_node_error
 
 REPLACE_HINT = f"to replace this master's store, {JOIN_AS_MASTER}"
 RESCUE_MARKER = "rescued"  # This empty file marks a store whose snapshot was written from memory, and is complete.
@@ -141,8 +141,6 @@ def check(config: Config) -> None:
 
 
 def duplicate_master_error(name: str, address: str) -> Refusal:
-    from knarr.agent.node.duplicate import duplicate_node_error
-
     error = duplicate_node_error(name, address)
     return Refusal(error.message, error.hint)
 
@@ -157,8 +155,6 @@ def required_checkpoint(config: Config) -> tuple[int, int, int] | None:
 
 def data_problem(config: Config) -> Refusal | None:
     """Open the store of a stopped master, and return why its data cannot be used."""
-    from knarr import _core
-
     if problem := local_file_problem(config):
         return problem
     if config.store or not has_data(config):

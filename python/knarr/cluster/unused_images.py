@@ -4,8 +4,6 @@ A loaded image may exist nowhere else. So an image counts as used if any pod tem
 in a workload without pods or in an old revision. Nothing is removed unless all these objects could be read.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence

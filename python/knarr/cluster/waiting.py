@@ -1,7 +1,5 @@
 """Waits with a deadline, and reports the cause of the delay."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The last lines of `knarr up`: how to reach the new cluster, and what to do next."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Iterator

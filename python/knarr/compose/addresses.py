@@ -1,7 +1,5 @@
 """Lists the addresses at which a project serves."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Detects that a bind-mounted directory was replaced on this machine after a service's containers mounted it."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import suppress

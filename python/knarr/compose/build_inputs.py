@@ -1,7 +1,5 @@
 """A digest of the files and settings that go into a build. It may cover too much, but never too little."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import posixpath

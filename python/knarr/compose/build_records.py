@@ -4,8 +4,6 @@ The records stay on the building host. If the digest of a build's inputs were in
 could test guesses of a secret among the inputs.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

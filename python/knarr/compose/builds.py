@@ -1,7 +1,5 @@
 """The settings of a service's `build` key."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Tells from two versions of a service's objects which keys of the Compose file have changed. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """What `up` checks before it changes anything."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

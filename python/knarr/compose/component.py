@@ -1,7 +1,5 @@
 """Turns one service into its objects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple

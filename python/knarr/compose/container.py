@@ -1,7 +1,5 @@
 """The container of a service: its command, health check, hooks and resources."""
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import dataclass

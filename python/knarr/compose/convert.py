@@ -1,7 +1,5 @@
 """Turns a project into Kubernetes' objects."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

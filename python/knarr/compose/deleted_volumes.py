@@ -1,7 +1,5 @@
 """Finds the volumes that would start empty although they had data before a deletion."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 

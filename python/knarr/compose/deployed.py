@@ -1,7 +1,5 @@
 """The services that `up` has left in the cluster, for the commands that need no conversion, such as `ps` and `stop`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 

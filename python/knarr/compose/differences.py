@@ -1,7 +1,5 @@
 """Compares a project with what the cluster runs, and gives its objects their final form. It changes nothing."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ This reads Docker's directories, because the daemon may be stopped, and a reques
 only if the user may not read them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The files that a service gets as copies: its secrets, its configs and small bind mounts."""
 
-from __future__ import annotations
-
 import re
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Lets a project's old and new versions run side by side, and finds the conflicts that prevent that. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from knarr.compose.component import Component

@@ -1,7 +1,5 @@
 """Finds data that services would no longer see after a release. It compares their data paths before and after. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

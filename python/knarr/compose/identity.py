@@ -1,7 +1,5 @@
 """Detects that a command is meant for another project of the same name, or omits one of the project's Compose files."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

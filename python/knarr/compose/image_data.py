@@ -5,8 +5,6 @@ that restart, its node moves the files (agent/volumes/handover.py). The move get
 rollback of the next release returns to a version that has the data. Each step can be repeated.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import shlex

@@ -3,8 +3,6 @@
 The record pins a service to a digest until the user pulls. It also describes the image while no node can read it.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ A service keeps its recorded digest until its `image` changes, the user pulls, o
 node's older copy nor another project's pull changes what the service runs. All functions raise ApiError.
 """
 
-from __future__ import annotations
-
 import copy
 import time
 from collections.abc import Callable, Collection, Sequence

@@ -1,7 +1,5 @@
 """Builds a project's images, and puts them on the nodes."""
 
-from __future__ import annotations
-
 import re
 import sys
 import tempfile
@@ -18,6 +16,10 @@ from knarr.compose.changed_keys import UNBUILT_TAG
 from knarr.compose.component import Component
 from knarr.compose.waiting import Show
 from knarr.kits.system.presence import exists
+lazy from knarr.cluster.image_builders import Recipe, build_by_content
+lazy from knarr.cluster.images import require_image_store
+lazy from knarr.compose import build_inputs, build_records
+lazy from knarr.compose.build_records import known_image
 
 _ELSEWHERE = "run the command with sudo on a master. Or push the image to a registry, and name only `image`"
 
@@ -33,8 +35,6 @@ def building_host(components: Sequence[Component], connection: Connection, data_
     try:
         if sys.platform != "linux":
             raise Refusal("this machine is no master")
-        from knarr.cluster.images import require_image_store
-
         config = load_config(data_dir)
         require_image_store(config)
         own = config.paths.admin_kubeconfig
@@ -57,8 +57,6 @@ def build_images(config: Config, components: Sequence[Component], show: Show, sa
     """
 
     def image_of(title: str, build: Build, name: str) -> str:
-        from knarr.compose import build_inputs, build_records
-
         show(title, "building")
         digest = build_inputs.inputs_digest(build)
         image = _build(config, build, name, say)
@@ -79,11 +77,8 @@ def foresee_images(components: Sequence[Component], connection: Connection, data
         config = None
 
     def image_of(title: str, build: Build, name: str) -> str:
-        if config is not None:
-            from knarr.compose.build_records import known_image
-
-            if image := known_image(config, build, name):
-                return image
+        if config is not None and (image := known_image(config, build, name)):
+            return image
         repository = re.sub(r"(:[^/@]*)?(@.*)?$", "", name)
         # Drop `localhost/`, because a plan expects an image with that prefix to be on the nodes already.
         return f"{repository.removeprefix('localhost/')}:{UNBUILT_TAG}"
@@ -109,8 +104,6 @@ def _set_images(components: Sequence[Component], image_of: Callable[[str, Build,
 
 
 def _build(config: Config, build: Build, name: str, say: Say) -> str:
-    from knarr.cluster.image_builders import Recipe, build_by_content
-
     with tempfile.TemporaryDirectory() as scratch:
         file = build.file or str(Path(scratch, "Dockerfile"))
         if not build.file:

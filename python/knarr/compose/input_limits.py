@@ -1,7 +1,5 @@
 """Checks the files that Docker Compose is going to read against the limits, because Compose has none of its own."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

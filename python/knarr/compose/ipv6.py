@@ -1,7 +1,5 @@
 """`enable_ipv6`, and ports on IPv6 addresses."""
 
-from __future__ import annotations
-
 from ipaddress import IPv6Address
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Keeps track of the keys that the conversion has read, so that no unread key is silently dropped."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from difflib import get_close_matches

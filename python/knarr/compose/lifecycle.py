@@ -1,7 +1,5 @@
 """Stops, starts and restarts the deployed services, without applying any change in the Compose file."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """The containers of a project, described in the terms of `docker compose ps`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 After `down`, no workload is left that the next `up` could compare the service's paths with.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from typing import Final

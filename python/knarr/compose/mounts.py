@@ -1,7 +1,5 @@
 """The volumes of a service: claims, directories of the host, and memory."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

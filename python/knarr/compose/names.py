@@ -1,7 +1,5 @@
 """The names and labels of a project's objects."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Compose's networks as NetworkPolicies: only services that share a network reach each other's unpublished ports."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.compose.ipv6 import require_ipv6

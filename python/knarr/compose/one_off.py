@@ -4,8 +4,6 @@ The container first waits for a line from the client, because Kubernetes can onl
 Earlier output would have to be read from the container's log, which changes line ends and mixes in standard error.
 """
 
-from __future__ import annotations
-
 import copy
 import re
 import secrets

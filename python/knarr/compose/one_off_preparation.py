@@ -1,7 +1,5 @@
 """Prepares a service for `compose run`: applies the flags, gets the image, and creates the volumes. Starts nothing."""
 
-from __future__ import annotations
-
 import copy
 import os
 import re

@@ -1,7 +1,5 @@
 """Rewords the plan of `compose up` in the terms of a Compose file: services, volumes and keys. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """The pod of a service, apart from its container and volumes: names, placement and metadata."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """How a service is reached: by its names, its published ports, and its host name with HTTPS."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the line of a service, or of one of its keys, in the Compose files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from functools import cached_property, lru_cache

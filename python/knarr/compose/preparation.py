@@ -1,7 +1,5 @@
 """What `up` does before its release: it converts the project, builds it, and gets its images onto the nodes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The progress of a service's start, judged from its workload and its pods. It reads no clock and sends no request."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final

@@ -5,8 +5,6 @@ proxies. But a new pod always gets a new address. A test request might not revea
 may serve `/` from its own files.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads a project with Docker's `compose config`, which needs no daemon."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Removes services. `down` removes all of them, and `up` removes those that are no longer in the Compose file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The user's arguments to `up`, and the part of the project that they select."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path

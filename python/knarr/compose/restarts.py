@@ -1,7 +1,5 @@
 """Decides whether a service is a Deployment or a Job, from its restart policy and from what waits for it."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from knarr.compose.service import Service

@@ -1,7 +1,5 @@
 """Users, capabilities, kernel settings and host namespaces of a service."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A service during its conversion, and the facts about the target cluster that the conversion needs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property

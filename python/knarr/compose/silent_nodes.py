@@ -1,7 +1,5 @@
 """Deals with the pods on nodes that do not respond. Such a pod never stops, so a release must not wait for it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

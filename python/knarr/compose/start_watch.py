@@ -1,7 +1,5 @@
 """Ends the waits of `start`, `restart` and `run` when a container cannot come, by the same signs as a release."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The writes of `up`, in their order: services, then routes, then removals. Each step can be repeated."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from knarr.compose import checks, handover, silent_nodes

@@ -1,7 +1,5 @@
 """A project's objects in the cluster. Only objects with the project's labels are ever changed or deleted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads from the cluster the facts that a conversion depends on."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

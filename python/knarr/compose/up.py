@@ -1,12 +1,10 @@
 """Runs `up` as a release. `Up` describes the project to the release transaction."""
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Callable, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.client.http import HttpClient
 from knarr.client.resources import NAMESPACES, NETWORK_POLICIES
@@ -40,9 +38,7 @@ from knarr.releasing.preparing import located
 from knarr.releasing.problems import Clock
 from knarr.releasing.transaction import carry_out, check
 from knarr.releasing.writes import is_changed
-
-if TYPE_CHECKING:
-    from knarr.planning.rehearsal import Rehearsal
+lazy from knarr.planning.rehearsal import Rehearsal
 
 # A plan runs `up` on a copy of the cluster. A sleep advances the simulated time by this much if the copy is idle, and
 # not at all if the copy is busy.

@@ -1,7 +1,5 @@
 """Reads `deploy.update_config` and `deploy.rollback_config`: how a service's containers are replaced."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from knarr.compose.container import seconds

@@ -1,7 +1,5 @@
 """A container's variables and arguments. Values from outside the Compose file go into a Secret."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

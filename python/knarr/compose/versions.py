@@ -4,8 +4,6 @@ So a change restarts the service, and `rollout undo` brings the earlier values b
 digest in a name would let anyone who sees the name test guesses of a password.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Iterator, Sequence

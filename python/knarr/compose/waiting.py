@@ -1,7 +1,5 @@
 """Starts each service when its dependencies allow it, and watches the services until all work or one fails."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 

@@ -10,8 +10,6 @@ Knows images, containers and their processes, and all calls of containerd's serv
 registries. Start reading at `client.py`. `api` is generated: the messages, and a class for each service.
 """
 
-from __future__ import annotations
-
 from .archive import full_name
 from .client import Client
 from .connection import SOCKET

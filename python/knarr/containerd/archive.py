@@ -5,8 +5,6 @@ processor. An archive of `docker save` before Docker 25 has no manifests, so the
 specification, image-layout.md; Docker's image specification v1.2.
 """
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import hashlib
@@ -24,6 +22,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, NamedTuple
+lazy import tarfile
 
 from knarr.kits.text.image_references import full_name as full_name
 
@@ -160,8 +159,6 @@ class Archive:
 
     def _index_tar_members(self) -> dict[str, BlobLocation]:
         """Locate the tar's files by name. Links are resolved, because Docker stores shared layers as links."""
-        import tarfile
-
         found, links = dict[str, BlobLocation](), dict[str, str]()
         with tarfile.open(fileobj=self._file, mode="r:") as tar:
             for count, member in enumerate(tar):
@@ -276,8 +273,6 @@ def read(path: Path, *, decompress: bool = True, scratch_dir: Path = SCRATCH_DIR
 
     scratch_dir: where a compressed archive is unpacked. name: replaces the names in an OCI layout.
     """
-    import tarfile  # Imported late, because an idle agent does not need it.
-
     file: IO[bytes] = open(path, "rb")  # noqa: SIM115  (the Archive closes the file)
     try:
         start = os.pread(file.fileno(), 8, 0)

@@ -1,7 +1,5 @@
 """`Client`: a connection to containerd, with its services, images and containers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A connection to containerd, with its gRPC services and leases."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import AsyncIterator, Sequence

@@ -3,8 +3,6 @@
 The output of a process goes through named pipes, which containerd's shim opens by their paths.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

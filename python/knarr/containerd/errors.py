@@ -1,7 +1,5 @@
 """The exceptions of this package. All derive from `Error`."""
 
-from __future__ import annotations
-
 import grpc
 import grpc.aio
 

@@ -9,8 +9,6 @@
 A load holds a lease. When the lease ends, containerd removes everything that no image refers to.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import uuid

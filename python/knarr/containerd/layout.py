@@ -1,9 +1,8 @@
 """Writes image archives for both containerd and Docker: an OCI layout with the `manifest.json` of `docker save`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
+lazy import tarfile
 
 from .archive import INDEXES, NAME_ANNOTATION, REF_NAME_ANNOTATION, Archive, ArchivedImage
 
@@ -70,8 +69,6 @@ def _blob_path(digest: str) -> str:
 
 
 def _tar_header(name: str, size: int) -> bytes:
-    import tarfile  # Imported late, because an idle agent does not need it.
-
     entry = tarfile.TarInfo(name)
     entry.size, entry.mode = size, 0o644
     return entry.tobuf(tarfile.GNU_FORMAT)

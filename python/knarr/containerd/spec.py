@@ -3,8 +3,6 @@
 Source: OCI runtime specification 1.0, config.md and config-linux.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

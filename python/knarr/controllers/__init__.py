@@ -5,17 +5,12 @@ its module: what it reads, which changes trigger it, what it writes, and a pure 
 Modules with a leading underscore are helpers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr._released import accepts_legacy_signature
-
-if TYPE_CHECKING:
-    from knarr.controllers.runtime.declare import Controller
+lazy from knarr.controllers.runtime.declare import Controller
 
 _PACKAGES: dict[str, str] = {}
 for _file in Path(__file__).parent.glob("[a-z]*/[a-z]*.py"):

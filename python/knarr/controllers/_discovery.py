@@ -1,7 +1,5 @@
 """Uses the server's discovery API to find the resource that a reference names."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from knarr.client.errors import ApiError, NotFound

@@ -1,7 +1,5 @@
 """The pod condition DisruptionTarget, which tells a pod's owner why the pod ends."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated
 

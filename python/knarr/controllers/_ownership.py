@@ -3,8 +3,6 @@
 Source: kubernetes `pkg/controller/controller_ref_manager.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from knarr.client.errors import ApiError, NotFound

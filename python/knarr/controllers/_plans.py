@@ -1,7 +1,5 @@
 """Builds the parts of a plan from rows. Each write is conditional on the row's uid."""
 
-from __future__ import annotations
-
 from typing import TypedDict, Unpack
 
 from knarr.client.protocol import Object, PatchType, Resource

@@ -1,7 +1,5 @@
 """Common code of controllers that create pods: a pod from a template, and when a pod counts as available."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from datetime import datetime, timedelta

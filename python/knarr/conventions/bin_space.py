@@ -4,8 +4,6 @@ A node deletes bin entries while the free space on their disk is below the reser
 disk under `disks`, and names the `disk` of each volume and entry. An agent of release 0.5 reports neither.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple, TypedDict
 

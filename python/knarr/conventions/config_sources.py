@@ -1,7 +1,5 @@
 """The ConfigMaps and Secrets that a pod template uses, and digests of the parts that it uses."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The problems that a node finds inside running containers. The node reports them in `troubles` of its pod facts."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 State = Literal[

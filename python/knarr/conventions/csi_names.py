@@ -1,7 +1,5 @@
 """The names that identify a volume to nodes, controllers and CSI attachers. Source: kubernetes `pkg/volume/csi`."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Final
 

@@ -3,8 +3,6 @@
 Programs decide by a finding's reason, object and fields. Its message and hint are only for people.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping

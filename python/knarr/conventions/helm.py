@@ -1,7 +1,5 @@
 """How Helm 3 and 4 mark their objects, and the Secrets or ConfigMaps in which they record a release's revisions."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from knarr.kits.objects import Object, annotations_of, labels_of, name_of, namespace_of

@@ -1,7 +1,5 @@
 """What the server's history and its clients agree on."""
 
-from __future__ import annotations
-
 from typing import Final
 
 #: A server whose history is off responds with this reason in `details.causes`.

@@ -1,7 +1,5 @@
 """A node's report about an image. The report travels from the agent through the API server to a release."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple

@@ -7,8 +7,6 @@ The leading master takes images off the cluster's list, and then replaces the la
     annotation  knarr.dev/unused-images: {"revision": 1240, "size": 0}
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple

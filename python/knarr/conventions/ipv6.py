@@ -3,8 +3,6 @@
 The pods' ranges are in annotations of the namespace kube-system. The Services' ranges are ServiceCIDRs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv6Address, IPv6Network

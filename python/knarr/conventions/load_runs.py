@@ -4,8 +4,6 @@ Every object of a run has a label with the run's id. A Lease with that label is 
 and the last that it deletes. Once nobody renews that Lease, the run's objects count as leftovers.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Where the cluster lists the images that were loaded instead of pulled; agent/images/image_list.py has the format."""
 
-from __future__ import annotations
-
 from typing import Final
 
 NAMESPACE: Final = "kube-system"

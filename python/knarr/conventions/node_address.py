@@ -1,7 +1,5 @@
 """The address at which a node is reached, read from its Node."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

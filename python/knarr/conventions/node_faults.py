@@ -5,8 +5,6 @@ these conditions, and name the faults that have no condition. The agent reports 
 while, so these faults need no grace period here.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import replace

@@ -5,8 +5,6 @@ that it uses, as a kubelet does. Every reader judges a node by that duration alo
 announcement changed, or which master a node has heard it from.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any, Final

@@ -7,8 +7,6 @@ A report has no readable text, because `node_faults` generates the text. The sev
 that do not know the report's code.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Parses the free-text reports that agents of release 0.5 write. No other module parses a Node's messages."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Final

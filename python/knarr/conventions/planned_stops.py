@@ -5,8 +5,6 @@ annotation once the node is Ready. Meanwhile, the cluster's overall verdict tole
 a reboot may take.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kits.objects import Object, annotations_of

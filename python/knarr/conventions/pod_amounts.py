@@ -3,8 +3,6 @@
 Source: Kubernetes, component-helpers/resource/helpers.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any

@@ -4,8 +4,6 @@ A pod's status and Events have only a reason and a message, and the reason must 
 So the code is a part of the message, as `Code: text`. It survives when other errors wrap the text.
 """
 
-from __future__ import annotations
-
 import re
 from enum import StrEnum
 from typing import Final, NamedTuple

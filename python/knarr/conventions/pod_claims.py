@@ -1,7 +1,5 @@
 """The claims that a pod uses."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The objects without which a pod cannot start. Optional references are left out."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 

@@ -2,8 +2,6 @@
 
 Source: component-helpers `auth/rbac/validation`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from knarr.kits.objects import Object

@@ -10,8 +10,6 @@
 Anybody may write these annotations and the condition, so all readers are strict. An invalid gate counts as none.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """The ResourceClaims that a pod uses. Source: `k8s.io/dynamic-resource-allocation/resourceclaim`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

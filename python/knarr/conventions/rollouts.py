@@ -1,7 +1,5 @@
 """The annotations that restart a workload when its configuration changes, and that roll a Deployment back."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

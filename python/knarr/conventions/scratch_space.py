@@ -1,7 +1,5 @@
 """The names and paths where programs keep files that they can recreate: caches, logs and system files."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

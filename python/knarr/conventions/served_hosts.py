@@ -1,7 +1,5 @@
 """Which host names an Ingress serves as a whole. A second Ingress for such a name would compete for its requests."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kits.objects import Object, at

@@ -1,7 +1,5 @@
 """Service annotations for the DNS names that Compose needs. Kubernetes has no fields for these names."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kits.objects import Object

@@ -4,8 +4,6 @@ publish none.
     knarr.dev/shared-settings: {"cluster-domain": "cluster.local", "logs-store": "fingerprint 3f2a9c1b", ...}
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """How a Namespace records its tenant. `knarr tenant` writes this record, and the cluster enforces it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 #: The key of both an annotation and a label. The annotation has the tenant's options as JSON, including `users` and

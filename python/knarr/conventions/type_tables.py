@@ -1,7 +1,5 @@
 """Loads the generated tables of Kubernetes' types."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from typing import Any

@@ -1,7 +1,5 @@
 """The state of the backups of bound local volumes, as `status`, `why`, the dashboard and the metrics show it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final

@@ -5,8 +5,6 @@ knarr.dev/backup-due       when the next backup is due, or "excluded". It is mis
 knarr.dev/backup-interval  a `BackupInterval` as JSON, if the claim has the annotation knarr.dev/backup-every
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from contextlib import suppress

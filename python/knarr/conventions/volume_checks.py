@@ -1,7 +1,5 @@
 """The checks of a namespace's volumes that the API server makes for a user, who need not see nodes or volumes."""
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 DELETED_PATH: Final = "/knarr/v1/deleted-volumes"

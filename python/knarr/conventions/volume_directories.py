@@ -6,8 +6,6 @@ knarr.dev/left-behind           on a PersistentVolume: the hosts that a restore 
                                 did not come from a backup
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple, get_args

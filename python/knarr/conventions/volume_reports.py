@@ -11,8 +11,6 @@ If a volume on an unreachable node is restored to another node, it is removed fr
 old directory is marked when that node returns.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

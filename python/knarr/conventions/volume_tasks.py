@@ -1,7 +1,5 @@
 """The ConfigMap that asks a master to run a volume task. cluster/volumes/tasks.py describes the ConfigMap's content."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterable, Sequence

@@ -7,8 +7,6 @@ restore-failed    see `failed_restores` in volume_tasks.py
 diverged          another node has an old directory of the claim, with writes newer than the restored backup
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Literal, NamedTuple

@@ -3,8 +3,6 @@
 Their API resources are defined in client/workload_resources.py.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

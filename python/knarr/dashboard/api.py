@@ -1,7 +1,5 @@
 """The routes that the page calls. They only read, and raise ApiError or InputError."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final

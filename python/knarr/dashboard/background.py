@@ -4,8 +4,6 @@ The diagnosis is a coroutine that computes between its requests. Each computatio
 the event loop. So a cancelled diagnosis ends at its next request, and the caller need not wait until it has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import threading

@@ -1,7 +1,5 @@
 """The backups of knarr's local volumes: a column in the lists of claims and volumes, and a card on their pages."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The building blocks of an object's summary. The page renders them without knowing the kind."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Decides what looks broken: the tone of a table's cells, and the objects that `knarr why` has findings about."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, Literal

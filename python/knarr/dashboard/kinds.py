@@ -4,8 +4,6 @@ The dashboard builds every request path from a discovered resource and validated
 subresource such as `exec` or `proxy`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Final

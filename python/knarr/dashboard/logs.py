@@ -1,7 +1,5 @@
 """The logs of a container, and log searches, as batches of records: lines, and notices about the result."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Final

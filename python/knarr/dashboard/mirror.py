@@ -1,7 +1,5 @@
 """`Mirror`: an informer that reports its state to the page. It also works for a user who may list but not watch."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sized
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The card of a node's resources: what the pods request and use, and what the node offers."""
 
-from __future__ import annotations
-
 import asyncio
 from fractions import Fraction
 from typing import Final

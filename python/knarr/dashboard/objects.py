@@ -1,7 +1,5 @@
 """What the page of one object shows."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

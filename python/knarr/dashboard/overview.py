@@ -1,7 +1,5 @@
 """The overview: masters, the health and load of every node, and the cluster's usage over time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

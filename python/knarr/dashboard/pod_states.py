@@ -4,8 +4,6 @@ The server computes that column, but its tables are too costly to follow for eve
 Source: rust/knarr-kinds/src/pod/cells.rs. A test compares the two.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object

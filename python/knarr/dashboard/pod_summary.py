@@ -1,7 +1,5 @@
 """The cards for the containers and volumes of a pod, or of a workload's template."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

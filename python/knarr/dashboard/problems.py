@@ -1,7 +1,5 @@
 """The findings that the pages show: the whole verdict of a knarr master, or else the diagnosis of `knarr why`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus

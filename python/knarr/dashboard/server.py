@@ -5,8 +5,6 @@ Other users of the machine and other pages in the browser can reach loopback too
 the page's own files. The token is sent in a header, not a cookie: a browser sends cookies to every port of a host.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import re

@@ -1,7 +1,5 @@
 """Data that is kept current in the background for as long as a page asks for it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

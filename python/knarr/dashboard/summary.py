@@ -3,8 +3,6 @@
 If this module has no function for a kind, the summary shows all of the object's fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 

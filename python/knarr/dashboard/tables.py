@@ -1,8 +1,6 @@
 """The rows of one kind, with the columns that the server computes for `kubectl get`. This module filters and sorts the
 rows, and the page gets only a slice of them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

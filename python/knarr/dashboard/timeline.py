@@ -1,7 +1,5 @@
 """The timeline of an object, a namespace or the cluster: one page of its history, with the diffs as lines of text."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The CPU and memory that pods and nodes use, in the units of `knarr top`."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import Final
 

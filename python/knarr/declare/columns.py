@@ -1,7 +1,5 @@
 """Table columns, which `kubectl get` shows for a kind."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

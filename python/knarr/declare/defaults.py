@@ -1,7 +1,5 @@
 """Declares field defaults. They apply wherever a type occurs, parents before children, in the declared order."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr.declare.json import Node, node

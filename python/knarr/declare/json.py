@@ -1,7 +1,5 @@
 """The JSON types that declarations consist of."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

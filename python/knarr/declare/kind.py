@@ -1,7 +1,5 @@
 """`Kind`: the declaration of a kind, and its JSON document."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field

@@ -1,7 +1,5 @@
 """The declaration of an admission plugin: its Kubernetes name, its settings, and the resources that it applies to."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

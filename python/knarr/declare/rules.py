@@ -7,8 +7,6 @@ runs a type's rules, which it finds by name. In those rules, `$` is the value un
 caller's `$`. Errors are reported in the order of the rules, which is Kubernetes' order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Steps that modify an object before validation, like Kubernetes' PrepareForCreate and PrepareForUpdate."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr.declare.json import Node, node

@@ -12,21 +12,8 @@ exception into a finding about that object. And no check may freely compare all 
 (`Inquiry.once`, labels.py), or first charge the pairs to the work budget (budget.py).
 """
 
-from typing import TYPE_CHECKING
-
 from knarr.conventions.faults import Finding, LastEdit, ObjectRef
 from knarr.diagnosis.report import Diagnosis
-
-if TYPE_CHECKING:
-    from knarr.diagnosis.run import diagnose, diagnose_all
+lazy from knarr.diagnosis.run import diagnose, diagnose_all
 
 __all__ = ["Diagnosis", "Finding", "LastEdit", "ObjectRef", "diagnose", "diagnose_all"]
-
-
-def __getattr__(name: str) -> object:
-    """Import the checks on first use, because other commands need only a few modules of this package."""
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from importlib import import_module
-
-    return getattr(import_module(f"{__name__}.run"), name)

@@ -3,8 +3,6 @@
 Source: kube-controller-manager `pkg/controller/podautoscaler/horizontal.go`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

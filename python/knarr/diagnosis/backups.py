@@ -3,8 +3,6 @@
 Backups are examined after the checks, and only for the subject itself, because a backup never explains another fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 If a Service adds a port that is already in use, the load balancer keeps its addresses and serves only the other ports.
 """
 
-from __future__ import annotations
-
 from knarr.kits.objects import Object, at
 
 

@@ -5,8 +5,6 @@ port is published or routed, a pod's environment variable names the Service, or 
 instead of the container's port.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

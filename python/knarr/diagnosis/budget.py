@@ -5,8 +5,6 @@ thousand Services can each select the same thousand pods. A check therefore char
 looks at them. Each namespace has its own account, which grows with each object that is read from the namespace.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

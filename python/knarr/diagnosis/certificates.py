@@ -1,12 +1,12 @@
 """The dates and names of the certificates that routes serve. reader.py has already dropped the private keys."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
+
+lazy from cryptography import x509
 
 from knarr.client.protocol import Object
 from knarr.client.resources import INGRESSES, SECRETS
@@ -135,8 +135,6 @@ def _format_date(seconds: float) -> str:
 
 def _parse(blocks: list[bytes]) -> list[_Certificate]:
     """Parse the certificates, and stop at the first damaged one. The ingress controller reports the damage."""
-    from cryptography import x509  # Imported late, because it takes megabytes.
-
     found = []
     with suppress(Exception), warnings.catch_warnings(action="ignore"):  # The parser's errors have no common base.
         for each in map(x509.load_pem_x509_certificate, blocks):

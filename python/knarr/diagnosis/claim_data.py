@@ -1,7 +1,5 @@
 """Reads the input for conventions/volume_verdicts.py, and turns that module's findings into causes."""
 
-from __future__ import annotations
-
 from knarr.client.protocol import Object
 from knarr.client.resources import CONFIG_MAPS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.conventions import volume_tasks

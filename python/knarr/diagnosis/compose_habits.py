@@ -4,8 +4,6 @@ The same container spec could work with another image. So these checks only expl
 found, and never report a new one.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Turns the results of a node's tests of a pod's network and DNS settings into findings."""
 
-from __future__ import annotations
-
 from knarr.client.resources import SERVICES
 from knarr.conventions.container_troubles import Trouble
 from knarr.conventions.faults import ObjectRef, Severity, host_ref

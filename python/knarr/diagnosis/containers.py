@@ -3,8 +3,6 @@
 Source: kubelet `pkg/kubelet/images`, `kuberuntime` and `prober`.
 """
 
-from __future__ import annotations
-
 import re
 import signal
 from collections.abc import Hashable

@@ -7,8 +7,6 @@
 The start of a later run does not change the verdict. The verdict changes when a run succeeds.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The fallback check for any other kind: reads its conventional conditions and checks the objects it owns."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -4,8 +4,6 @@ Each path that had data before the change (data_table.py) is resolved as in the 
 that contains it. So a renamed container or workload loses nothing as long as the path leads to the same files.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -7,8 +7,6 @@
 Compare two tables with `changed_rows` to see whether a change takes data from a workload, whatever its cause.
 """
 
-from __future__ import annotations
-
 import json
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Claims and volumes that are being deleted. Unblocking the deletion may destroy data, so each hint warns first."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

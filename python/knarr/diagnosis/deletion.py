@@ -3,8 +3,6 @@
 Source: kube-controller-manager `pkg/controller/namespace/deletion`.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

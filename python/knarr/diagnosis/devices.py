@@ -1,7 +1,5 @@
 """Why a pod does not get the devices of its ResourceClaims, and which of its devices are unhealthy."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ Without `timeZone`, a schedule is in the local time of the controllers' host. Th
 So a run counts as due only if it is due in every zone that is consistent with the time of the last run.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Searches a container's environment variables for the addresses of other servers, and for unexpanded references."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache

@@ -3,8 +3,6 @@
 Ready pods are checked too, because many programs connect to a server only when they first need it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

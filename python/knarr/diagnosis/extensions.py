@@ -1,7 +1,5 @@
 """Checks admission webhooks and aggregated APIs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

@@ -1,7 +1,5 @@
 """Decides whether an exception fails only the check of one object, or ends the whole diagnosis."""
 
-from __future__ import annotations
-
 from knarr.client.errors import ConnectionFailed, Unauthorized
 
 

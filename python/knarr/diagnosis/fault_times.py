@@ -1,7 +1,5 @@
 """When a fault began, as far as statuses tell. Pure. Times are Unix seconds, and 0 means that it is not known."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Directories of local volumes that the cluster has forgotten in a restore; see conventions/volume_reports.py."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

@@ -1,7 +1,5 @@
 """Checks Gateways, ListenerSets and routes: their conditions, their parents, and their Services."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object, Resource

@@ -1,7 +1,5 @@
 """Explains why a release's gate (conventions/release_gate.py) keeps a new pod unready."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

@@ -5,8 +5,6 @@ host with a slow clock, until its Node is marked as not ready. So a difference c
 proves it, or if the host renews its Lease while the diagnosis waits.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the pods that take a port from the built-in ingress. On a node, a hostPort wins over a load balancer."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

@@ -1,7 +1,5 @@
 """Checks that an Ingress has a controller, its certificates, and a working backend for each route."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import islice

@@ -1,7 +1,5 @@
 """The state of one diagnosis: which objects were examined, and which causes were found."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

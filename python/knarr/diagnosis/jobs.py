@@ -1,7 +1,5 @@
 """Checks Jobs. A failure is ignored if a later attempt has succeeded, or is likely to succeed."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

@@ -1,7 +1,5 @@
 """Matches selectors and labels without comparing all pairs."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

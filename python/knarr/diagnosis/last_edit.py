@@ -3,8 +3,6 @@
 The search only adds to a finished diagnosis, so a failed search changes neither the status nor the findings.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The objects that a run of `knarr load` has left behind, for example because it was killed."""
 
-from __future__ import annotations
-
 from knarr.client.resources import LEASES, NAMESPACES, NODES
 from knarr.conventions.load_runs import (
     CLEAN_COMMAND,

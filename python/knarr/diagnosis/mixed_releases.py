@@ -1,7 +1,5 @@
 """Services whose selector is too wide, so that two releases of a chart get each other's requests."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

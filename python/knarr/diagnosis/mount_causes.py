@@ -1,7 +1,5 @@
 """The findings for the mistakes that mounts.py detects."""
 
-from __future__ import annotations
-
 from knarr.client.protocol import Object
 from knarr.conventions.faults import Severity
 from knarr.diagnosis import mounts

@@ -1,7 +1,5 @@
 """Finds mistakes in a pod's volumes and mounts. The API does not reject these mistakes."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 Source: kube-apiserver `pkg/registry/core/pod/storage/eviction.go`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

@@ -1,7 +1,5 @@
 """How the checks refer to objects."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object, Resource

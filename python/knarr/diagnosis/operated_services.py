@@ -4,8 +4,6 @@ Some are unused on purpose, such as the Service for the replicas of a database t
 custom object's status can show whether that is a fault. Also, the operator would revert an edit of such a Service.
 """
 
-from __future__ import annotations
-
 from knarr.client.protocol import Object
 from knarr.conventions.faults import ref_of
 from knarr.diagnosis.custom import is_custom, is_young, reports_health

@@ -1,7 +1,5 @@
 """What a pod's status does not show: the facts that knarr's nodes report, and the result of a connection."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 

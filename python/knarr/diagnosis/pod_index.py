@@ -1,7 +1,5 @@
 """A compact index of pods, small enough for a cluster with 100,000 of them."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator

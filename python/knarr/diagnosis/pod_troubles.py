@@ -1,7 +1,5 @@
 """What is wrong inside running pods, as their nodes report it: mounts, data, processes, connections and tokens."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

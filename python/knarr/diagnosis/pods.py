@@ -1,7 +1,5 @@
 """Checks a pod in lifecycle order: scheduling, node, volumes and sandbox, containers, readiness, termination."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

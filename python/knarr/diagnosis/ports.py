@@ -4,8 +4,6 @@ The best evidence is the list of a pod's sockets, which knarr's nodes report. A 
 that a port works. A declared port shows nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cached_property, partial
 from typing import Final

@@ -5,8 +5,6 @@ is forbidden, the report does not list it, because many users lack that permissi
 are listed as usual.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Hashable, Iterable, Iterator
 from contextlib import aclosing, contextmanager

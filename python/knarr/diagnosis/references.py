@@ -1,7 +1,5 @@
 """The Secrets and ConfigMaps that a pod needs, and their keys."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple

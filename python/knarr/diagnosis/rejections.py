@@ -3,8 +3,6 @@
 Source: kube-apiserver's admission plugins `resourcequota`, `serviceaccount`, `webhook`, and pod-security-admission.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

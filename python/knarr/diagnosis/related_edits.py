@@ -1,7 +1,5 @@
 """Finds the edits that concern a fault, chooses the one to report, and describes it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final

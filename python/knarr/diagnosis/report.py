@@ -1,7 +1,5 @@
 """The result of a diagnosis, as values, as JSON and as text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Literal

@@ -7,8 +7,6 @@ If the user may not read an object, the pod's node is asked whether the object e
 report gets only a note, because a missing permission is not a fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

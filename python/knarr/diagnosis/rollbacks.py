@@ -1,7 +1,5 @@
 """Deployments that knarr has rolled back or cannot roll back, and mistakes in the rollout annotations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from difflib import get_close_matches
 from typing import Final

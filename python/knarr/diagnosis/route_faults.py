@@ -5,8 +5,6 @@ master finds those faults (cluster/ingress/monitor.py), and keeps one Event for 
 reads these Events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The two entry points, and the check of each kind."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
@@ -50,6 +48,7 @@ from knarr.diagnosis.workloads import (
 from knarr.kits import clock
 from knarr.kits.objects import at, controller_uid
 from knarr.kits.text.wording import one_line
+lazy from knarr.diagnosis.last_edit import add_last_edits
 
 #: The checks run in this order: owners before their dependents, and referenced kinds before those that refer to them.
 _CHECKS: Final[dict[Resource, Check]] = {
@@ -246,8 +245,6 @@ async def _conclude(inquiry: Inquiry, http: HttpClient, subject: ObjectRef | Non
     faults = [cause for cause in faults if cause.reason not in _OWN_LIMITS and cause.history != "none"]
     faults.sort(key=lambda cause: SEVERITIES.index(cause.severity))
     if faults:
-        from knarr.diagnosis.last_edit import add_last_edits  # imported late: a healthy result needs no history
-
         verdict = verdict._replace(notes=[*verdict.notes, *await add_last_edits(inquiry, http, faults)])
     return _build_diagnosis(inquiry, subject, verdict)
 

@@ -4,8 +4,6 @@ The scheduler's verdict is in the condition PodScheduled, since only the schedul
 module adds what that message lacks: which taints and labels, and how much of a resource is missing.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from typing import Final, NamedTuple

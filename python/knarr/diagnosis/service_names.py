@@ -1,7 +1,5 @@
 """Finds cluster DNS names that do not resolve, and the workloads that are configured with those names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from ipaddress import ip_address

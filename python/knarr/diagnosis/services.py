@@ -1,7 +1,5 @@
 """Checks that Services have ready backends."""
 
-from __future__ import annotations
-
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import (
     ENDPOINT_SLICES,

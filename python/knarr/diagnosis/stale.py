@@ -1,7 +1,5 @@
 """Running pods that still use an earlier version of their image, Secret or ConfigMap."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Resolves a mount's subPath, as far as the container's spec allows. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: Traefik 3.8, pkg/provider/kubernetes/ingress, and its label parser paerser.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Reduces objects to what the checks read, so that a diagnosis uses little memory and holds no secrets."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Sequence
 from contextlib import suppress

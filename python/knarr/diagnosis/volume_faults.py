@@ -1,7 +1,5 @@
 """Finds only the faults of volumes, for `knarr status`. It uses the same detectors as `why -A`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

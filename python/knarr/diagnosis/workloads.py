@@ -1,7 +1,5 @@
 """Deployments, ReplicaSets, StatefulSets and DaemonSets: their pods, the pods that they lack, and their rollouts."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.protocol import Object

@@ -1,11 +1,10 @@
 """Reads the directories of webhooks and policies that an AdmissionConfiguration names in `staticManifestsDir`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
+lazy import hashlib  # loads OpenSSL
 
 from knarr.files.documents import SUFFIXES
 from knarr.files.kube_file import KubeFileError, read_small_file
@@ -51,8 +50,6 @@ def read_directory(directory: str) -> dict[str, bytes]:
 
 
 def digest(files: Mapping[str, bytes]) -> str:
-    import hashlib  # loads OpenSSL
-
     return "sha256:" + hashlib.sha256(b"".join(content + b"\0" for content in files.values() if content)).hexdigest()
 
 

@@ -3,8 +3,6 @@
 Source: apimachinery `pkg/util/yaml/decoder.go`, cli-runtime `pkg/resource/visitor.go`.
 """
 
-from __future__ import annotations
-
 import codecs
 import json
 import re
@@ -15,6 +13,8 @@ from typing import Any, Final
 from knarr.files.field_paths import format_path
 from knarr.files.odd_spaces import find_odd_space
 from knarr.kits.system.presence import descendants, is_file
+lazy from knarr.codec import CodecError, JsonError, YamlError, json_loads, yaml_load_all, yaml_nodes
+lazy from knarr.files.limits import Budget, check_json_size, naming_limits
 
 SUFFIXES: Final = (".json", ".yaml", ".yml")
 BAD_CHARACTER: Final = "found character that cannot start any token"
@@ -43,8 +43,6 @@ def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces
     lines_per_document: in an error, count the line number from the last `---`.
     odd_spaces: do not reject indentation with no-break spaces.
     """
-    from knarr.files.limits import Budget  # not at the top, so that knarr.types does not load the core
-
     data = to_utf8(data).decode(errors="replace").encode()  # kubectl replaces bytes that are not UTF-8
     budget = Budget(len(data))
     for document in _parse_documents(data, lines_per_document, odd_spaces):
@@ -54,8 +52,6 @@ def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces
 
 def _parse_documents(data: bytes, lines_per_document: bool, odd_spaces: bool) -> Iterator[Any]:
     if not odd_spaces and (odd := find_odd_space(data)):
-        from knarr.codec import YamlError
-
         raise YamlError(f"yaml: line {odd.line}: {odd.problem}")
     if data.lstrip().startswith(b"{"):
         data = yield from _json_stream(data)
@@ -75,9 +71,6 @@ def _parse_documents(data: bytes, lines_per_document: bool, odd_spaces: bool) ->
 
 def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
     """Yield the JSON values at the start of `data`. Returns the rest, because YAML may begin with a brace too."""
-    from knarr.codec import JsonError, json_loads
-    from knarr.files.limits import check_json_size, naming_limits
-
     check_json_size(data)
     try:
         with naming_limits():
@@ -99,9 +92,6 @@ def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
 
 
 def _parse_yaml(part: bytes, lines_before: int) -> list[Any]:
-    from knarr.codec import YamlError, yaml_load_all
-    from knarr.files.limits import naming_limits
-
     try:
         with naming_limits():
             return yaml_load_all(part)
@@ -126,8 +116,6 @@ def name_bad_character(data: bytes, error: str) -> str:
 
 def line_of(data: bytes, path: Sequence[str | int]) -> int:
     """The line of a field of the first document, or of the nearest parent that is found. For error messages."""
-    from knarr.codec import CodecError, yaml_nodes
-
     try:
         return next((root.line_of(path) for root in yaml_nodes(to_utf8(data))), 1)
     except CodecError:

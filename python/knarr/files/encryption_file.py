@@ -4,8 +4,6 @@ A second file, in the pki directory, names the key that must be first. So a miss
 store is opened, even if the key file is on a mount that is absent.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Sequence
 from dataclasses import dataclass, field

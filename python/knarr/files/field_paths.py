@@ -1,7 +1,5 @@
 """Converts between the name of a field in a message, such as `spec.ports[0].port`, and the steps that lead to it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final

@@ -9,8 +9,6 @@ A *shape* says which fields a file may have. It is one of:
 The shape of a field may be wrapped in `Required`, or be `Unsupported`. A field that is null counts as absent.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -18,6 +16,7 @@ import stat
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
+lazy import difflib
 
 from knarr.codec import YamlNode
 from knarr.files.field_paths import format_path
@@ -157,8 +156,6 @@ def _reject_duplicate(name: str, line: int) -> None:
 
 
 def _suggestion(name: str, known: list[str]) -> str:
-    import difflib
-
     similar = difflib.get_close_matches(name, known, 1)
     return f"did you mean {similar[0]}?" if similar else f"the fields here are {', '.join(known)}"
 

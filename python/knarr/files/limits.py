@@ -4,8 +4,6 @@ The core protects itself in each call. But a file has many documents, which are 
 them in Lists and patches. So the limits here apply to the whole file, and leave some levels of nesting spare.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

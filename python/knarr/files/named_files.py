@@ -3,8 +3,6 @@
 All other mistakes, such as a missing file or bad syntax, are left to that program, which words them better.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -5,10 +5,11 @@ Text that is copied from a web page often has them.
 YAML treats these characters as letters. So the parser reports an error in the wrong place, or makes them part of a key.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
+lazy import unicodedata
+
+lazy from knarr.codec import yaml_nodes
 
 _ODD: Final = "\u00a0\u2000-\u200b\u202f\u205f\u3000"
 # These patterns are compiled on first use, because every command reads a kubeconfig and few need the patterns.
@@ -34,8 +35,6 @@ def find_odd_space(data: bytes) -> OddSpace | None:
     suspects = {number: match for number, line in enumerate(lines, 1) if (match := re.match(_AT_LINE_START, line))}
     if not suspects or (number := min(_broken_lines(text, set(suspects)), default=None)) is None:
         return None
-    import unicodedata  # Imported late, because its tables would otherwise stay in the memory of every process.
-
     space = suspects[number]["space"]
     name = unicodedata.name(space).lower()
     name = f"{'an' if name[0] in 'ei' else 'a'} {name}"
@@ -46,8 +45,6 @@ def find_odd_space(data: bytes) -> OddSpace | None:
 
 def _broken_lines(text: str, suspects: set[int]) -> set[int]:
     """The suspect lines that the parser misreads."""
-    from knarr.codec import yaml_nodes
-
     try:
         pending = [(root, False) for root in yaml_nodes(text)]
     except ValueError as error:
@@ -65,8 +62,6 @@ def _broken_lines(text: str, suspects: set[int]) -> set[int]:
 
 
 def _syntax_error(text: str) -> str:
-    from knarr.codec import yaml_nodes
-
     try:
         yaml_nodes(text)
     except ValueError as error:

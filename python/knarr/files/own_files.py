@@ -5,8 +5,6 @@ name a line. So this module builds the values from the syntax tree itself. As in
 key wins over a merged key.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

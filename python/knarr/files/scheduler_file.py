@@ -1,7 +1,5 @@
 """Reads a KubeSchedulerConfiguration. The core validates it, and this module adds the file and line to any errors."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 deploy/lib.sh writes the commit to a stamp file. The commit is not compiled in, so a new commit forces no recompilation.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ All code that depends on the time of day uses this module. `loop.time()` of a te
 same amount.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 _ahead = timedelta()

@@ -4,8 +4,6 @@ All sharing of CPU time uses this algorithm. A tenant in debt waits before its n
 that wait for event loops. This module does not import asyncio, because the server's process does not load asyncio.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

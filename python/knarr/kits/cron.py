@@ -5,11 +5,10 @@ clocks go forward, skipped times are left out. When they go back, repeated times
 github.com/robfig/cron v3 `spec.go`, and kubernetes `pkg/controller/cronjob/utils.go`.
 """
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Final, NamedTuple
+lazy from zoneinfo import ZoneInfo  # loads `sysconfig`
 
 from knarr._core import CronSchedule
 
@@ -28,8 +27,6 @@ class ZoneClock:
         """
         self.zone: tzinfo | None = None
         if zone is not None:
-            from zoneinfo import ZoneInfo  # loads `sysconfig`, which an idle process does not need
-
             self.zone = ZoneInfo(zone)
 
     def local_time(self, instant: int) -> datetime:

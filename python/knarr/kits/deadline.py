@@ -1,7 +1,5 @@
 """Deadlines that limit the time without progress, so that one value suits both fast and slow hosts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """gRPC calls based on protobuf descriptors, so that no stub classes have to be generated."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any
 

@@ -1,13 +1,12 @@
 """The format of knarr's logs: a time, a constant message, and fields."""
 
-from __future__ import annotations
-
 import json
 import logging
 import sys
 import time
 
 from knarr.kits.text.printing import escape_line
+lazy from knarr._core import set_log_level
 
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 RECORD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
@@ -86,7 +85,5 @@ def set_python_level(level: str) -> None:
 
 def set_level(level: str) -> None:
     """Set the level of Python and of the core."""
-    from knarr._core import set_log_level  # imported late, because the supervisor does not load the core
-
     set_python_level(level)
     set_log_level(level)

@@ -3,8 +3,6 @@
 The same input gives the same bytes: there are no times, and names are sorted.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

@@ -1,8 +1,6 @@
 """Locates the package's data files. It avoids importlib.resources, whose import of zipfile would slow every start.
 A package with an extension module is never zipped anyway."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

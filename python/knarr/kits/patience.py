@@ -3,8 +3,6 @@
 Use `Deadline` instead if the work shows its progress. See docs/maintainers/decisions/0033-slow-hosts.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The metrics that all of knarr's processes have in common."""
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Counters and histograms, and Prometheus' text format. A series uses no memory before its first value."""
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

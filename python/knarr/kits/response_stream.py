@@ -1,7 +1,5 @@
 """Writes a streamed response of the core's servers from an event loop, at the pace of the client."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

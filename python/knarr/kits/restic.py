@@ -1,7 +1,5 @@
 """Runs the program restic, on masters and on nodes. Every version from 0.14 on works, and Debian 12 has 0.14."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

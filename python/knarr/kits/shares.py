@@ -3,8 +3,6 @@
 A task names its tenant once, in `TENANT`. Child tasks inherit `TENANT`, so they automatically use that tenant's share.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import Counter, deque

@@ -1,7 +1,5 @@
 """asyncio helpers: owned and supervised background tasks, a latch that combines wake-ups, back-off."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine

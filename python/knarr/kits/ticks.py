@@ -4,8 +4,6 @@ Waking up with cold caches costs more than most checks do. Ticks are multiples o
 they coincide in all processes of a host, but not across hosts.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

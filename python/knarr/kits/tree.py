@@ -5,8 +5,6 @@ no symbolic link is followed. A tree of any depth needs three descriptors and no
 raise OSError.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

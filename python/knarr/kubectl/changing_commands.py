@@ -1,7 +1,5 @@
 """Notes the commands that try to change a cluster, for a later `knarr undo`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Final
@@ -10,6 +8,7 @@ from knarr.client.errors import InputError
 from knarr.client.kubeconfig import ConfigError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Session
+lazy from knarr.client.recent_commands import note_mistyped, noted_command
 
 #: kubectl's commands that change objects, with all their subcommands except those in `_READING`.
 _CHANGING: Final = (
@@ -31,8 +30,6 @@ def noted_if_changing(session: Session, words: Sequence[str]) -> AbstractContext
 
 def note_invalid_line(program: str, words: Sequence[str]) -> None:
     """Note a command line that cannot be parsed, unless its command only reads."""
-    from knarr.client.recent_commands import note_mistyped
-
     if _is_changing(words):
         note_mistyped(" ".join([program, *words]))
 
@@ -44,8 +41,6 @@ def _is_changing(words: Sequence[str]) -> bool:
 
 def noted(session: Session, words: Sequence[str]) -> AbstractContextManager[object]:
     """Note a command that tries to change the session's cluster."""
-    from knarr.client.recent_commands import note_mistyped, noted_command
-
     name = " ".join([session.program, *words])
     try:
         connection = session.connection

@@ -1,7 +1,5 @@
 """The definition of a command: its flags, its help, and the function that runs it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ Each line of the answer is a candidate, a tab, and a description. The last line 
 follow, too. This is the protocol of spf13/cobra, so kubectl's own completion scripts understand the answer as well.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 

@@ -1,10 +1,9 @@
 """Which credential plugins a kubeconfig may run. Source: client-go `plugin/pkg/client/auth/exec`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Final, NamedTuple
+lazy from shutil import which
 
 from knarr.kubectl.errors import UnprefixedError
 
@@ -37,8 +36,6 @@ class CredentialPolicy(NamedTuple):
 
     def check(self, command: str) -> None:
         """Raises CommandError unless the plugin may run."""
-        from shutil import which
-
         failure = "Unable to connect to the server: getting credentials: plugin"
         if self.name == "DenyAll":
             raise UnprefixedError(f'{failure} "{command}" not allowed: policy set to "DenyAll"')

@@ -1,7 +1,5 @@
 """Explains a log search that found nothing: what was searched, and whether a name in it is wrong."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Errors, and how kubectl prints them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final

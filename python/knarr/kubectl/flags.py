@@ -4,8 +4,6 @@ before or after the other words, up to a `--`.
 Source: spf13/pflag, which kubectl uses.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

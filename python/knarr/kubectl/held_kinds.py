@@ -1,10 +1,9 @@
 """Explains why a built-in kind is missing from discovery during an upgrade of knarr."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from knarr.client.errors import ApiError
+lazy from knarr.api import all_kinds
 
 
 def why_held_back(word: str, get: Callable[[str], object]) -> str:
@@ -12,8 +11,6 @@ def why_held_back(word: str, get: Callable[[str], object]) -> str:
 
     word: a kind or a resource, optionally with its group.
     """
-    from knarr.api import all_kinds  # Only a failing command pays for this import.
-
     name = word.rpartition("/")[2].partition(".")[0].lower()
     for kind in all_kinds():
         if kind.feature_level and name in (kind.kind.lower(), kind.plural):

@@ -1,7 +1,5 @@
 """The help of commands, with examples, and suggestions for a mistyped command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: kubectl `pkg/kuberc`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,6 +19,7 @@ from knarr.kits.text.printing import echo
 from knarr.kubectl.credential_policy import CredentialPolicy
 from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Line
+lazy from knarr.kits.system.paths import write_atomic
 
 Options = Sequence[tuple[str, str]]
 """Names of flags, with their values."""
@@ -121,8 +120,6 @@ def open_for_editing(named: str) -> tuple[Path, Preferences]:
 
 def save(file: Path, preferences: Preferences) -> None:
     """Write a kuberc, unless it would make every command fail. Raises CommandError, OSError."""
-    from knarr.kits.system.paths import write_atomic
-
     if mistake := preferences.mistake():
         raise CommandError(mistake)
     file.parent.mkdir(parents=True, exist_ok=True)

@@ -1,7 +1,5 @@
 """`logs -C`: reads the lines around the matches of a search, from the same container."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The forms of `logs` that kubectl lacks. They search the logs that a knarr cluster stores."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterable, Iterator
@@ -18,6 +16,7 @@ from knarr.kubectl.log_context import with_context
 from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.session import Object, Session
 from knarr.logs.query import COMPONENTS, LogQuery
+lazy from knarr.kubectl.empty_search import describe_search, find_wrong_name
 
 #: Any of these flags turns the command into a search.
 SEARCH_FLAGS: Final = (
@@ -114,8 +113,6 @@ def print_stored_log(session: Session, workload: Object, container: str, notice:
 
 
 def _explain_empty_result(session: Session, query: LogQuery, resource: Resource | None) -> None:
-    from knarr.kubectl.empty_search import describe_search, find_wrong_name
-
     session.warn(f"No lines found. Searched {describe_search(query)}.")
     if problem := find_wrong_name(session, query, resource):
         raise CommandError(problem)

@@ -3,8 +3,6 @@
 A command's file is imported only when it is called. Flags may stand before the command: `kubectl -n web get pods`.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import signal
@@ -25,6 +23,10 @@ from knarr.kubectl.errors import AggregateError, CommandError, Exit, UsageError,
 from knarr.kubectl.flags import Flag, parse
 from knarr.kubectl.help import KUBECTL_ORDER, format_help, similar_commands
 from knarr.kubectl.session import GLOBAL, Fallback, Session
+lazy from knarr.kits.text.color import paint
+lazy from knarr.kubectl.completion import complete, format_candidates
+lazy from knarr.kubectl.resource.builder import use_kustomization
+lazy from knarr.kubectl.resource.mutation import change_cause
 
 _COMPLETE: Final = "__complete"
 _HELP: Final = Flag("help", "Explain the command.", default=False, short="h")
@@ -104,8 +106,6 @@ def main(
 
 
 def _print_hints(hints: Sequence[str]) -> None:
-    from knarr.kits.text.color import paint
-
     def paint_label(line: str, stream: IO[Any]) -> str:
         return paint("hint:", "cyan", stream) + line.removeprefix("hint:")
 
@@ -140,8 +140,6 @@ def _run(arguments: list[str], program: str, fallback: Fallback, hints: list[str
         kuberc.set_defaults(line, [*command.flags, *GLOBAL], defaults)
         line.check_required(command.flags)
         if "kustomize" in line.flags and line.flags.kustomize:
-            from knarr.kubectl.resource.builder import use_kustomization
-
             use_kustomization(line.flags)
     except CommandError:
         note_invalid_line(program, names_)
@@ -149,8 +147,6 @@ def _run(arguments: list[str], program: str, fallback: Fallback, hints: list[str
     session = Session(line.flags, program, fallback)
     session.hints = hints
     if "record" in line.flags and line.flags.record:
-        from knarr.kubectl.resource.mutation import change_cause
-
         session.warn("Flag --record has been deprecated, --record will be removed in the future")
         session.change_cause = change_cause(line)
     with noted_if_changing(session, names_), one_command(" ".join(path)):
@@ -200,8 +196,6 @@ def _pop_command(arguments: list[str]) -> tuple[list[str], Command | None, Modul
 
 def _complete(arguments: list[str], program: str, fallback: Fallback, others: Mapping[str, str]) -> None:
     """Print the completions of the last argument."""
-    from knarr.kubectl.completion import complete, format_candidates
-
     *before, current = arguments or [""]
     path, command, package = _pop_command(before)
     found: list[tuple[str, str]] = []

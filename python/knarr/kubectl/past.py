@@ -1,17 +1,16 @@
 """`--at`: makes a read-only command show the cluster as it was at a past time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from datetime import datetime
 
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import Session
-
-if TYPE_CHECKING:
-    from datetime import datetime
+lazy from knarr.client.history import permission_hint
+lazy from knarr.client.moments import parse_past_moment
+lazy from knarr.client.past import check_past, client_at
 
 Run = Callable[[Session, Line], None]
 
@@ -26,10 +25,6 @@ def obeying_at(run: Run) -> Run:
     def run_at(session: Session, line: Line) -> None:
         if not line.flags.is_given("at"):
             return run(session, line)
-        from knarr.client.history import permission_hint
-        from knarr.client.moments import parse_past_moment
-        from knarr.client.past import check_past, client_at
-
         for name in ("watch", "watch-only"):
             if name in line.flags and getattr(line.flags, name):
                 raise CommandError(f"--at cannot be used with --{name}; `knarr history` lists the changes since a time")

@@ -3,22 +3,19 @@
 Source: kubectl `pkg/cmd/plugin.go`, HandlePluginCommand.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys
 from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final
+lazy import shutil
 
 PREFIX: Final = "kubectl-"
 
 
 def find(arguments: Sequence[str]) -> list[str] | None:
     """Find the plugin with the longest matching name. Returns its path and its arguments, or None."""
-    import shutil
-
     words = [word.replace("-", "_") for word in takewhile(lambda word: not word.startswith("-"), arguments)]
     shortest = 2 if words[:1] == ["create"] else 1  # a plugin may add to `create`, but not replace it
     for count in range(len(words), shortest - 1, -1):

@@ -1,7 +1,5 @@
 """`-v=6`: logs each request with its result and duration. Headers and bodies are never logged."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The server that a command talks to, and the terminal."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys
@@ -30,6 +28,7 @@ from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.held_kinds import why_held_back
 from knarr.values import duration_seconds
+lazy from knarr.kubectl.request_log import RequestLog
 
 Params = Mapping[str, str]
 
@@ -217,8 +216,6 @@ class Session:
         user_agent = f"kubectl/v{API_LEVEL} (knarr) {own_origin()}"
         client = HttpClient(self.connection, user_agent=user_agent, field_manager="kubectl", wire=wire)
         if self._global_flag("v") >= _REQUEST_LOG_LEVEL:
-            from knarr.kubectl.request_log import RequestLog
-
             client.wire = RequestLog(client.wire, self.connection.servers[0], self.warn)
         return client
 

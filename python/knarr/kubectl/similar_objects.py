@@ -1,7 +1,5 @@
 """Suggests the object that a user may have meant."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from difflib import get_close_matches

@@ -1,7 +1,5 @@
 """Publishes the devices of hollow nodes, as a DRA driver would. The devices are never prepared for pods."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping, Sequence

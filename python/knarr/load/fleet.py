@@ -1,7 +1,5 @@
 """All hollow nodes of a run. The first group is in this process, and each further group in a child."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from itertools import pairwise

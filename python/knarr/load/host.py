@@ -1,7 +1,5 @@
 """Facts about this machine: how many files may be open, and how much CPU time is free."""
 
-from __future__ import annotations
-
 import os
 import resource
 import time

@@ -1,7 +1,5 @@
 """The result of a run, or two of them side by side, as one HTML page. It has no scripts, so it works offline."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from html import escape

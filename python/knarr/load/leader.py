@@ -1,7 +1,5 @@
 """Finds the process that a `kill` step refers to."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Finds all masters of a cluster, so that hollow nodes spread over them and fail over, as agents do."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

@@ -4,8 +4,6 @@ The run sends the child a `NodeGroup`, and then commands. The child sends a repo
 never waits for the child. The child exits when its standard input closes, which also happens if the run is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import sys

@@ -5,8 +5,6 @@ The core's threads do all of the work (rust/knarr-hollow), for tens of thousands
 contrast, `knarr agent --runtime hollow` is the real agent without containers, and needs a process per node.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network

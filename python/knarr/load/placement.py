@@ -7,8 +7,6 @@ Another workload's pod can still land on a hollow node if it tolerates all taint
 ValidatingAdmissionPolicy also keeps such a pod's claims from being bound to a hollow node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """A plot over the seconds of a run, in SVG: series, their limits, the steps and the faults."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 from html import escape

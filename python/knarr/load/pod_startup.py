@@ -1,7 +1,5 @@
 """Gives every pod of the run's namespaces one result: started, failed or undecided."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ They must be in the server's network namespace, and either be connected to the s
 Several clusters may run on one machine, so a process that cannot be attributed is left alone. Source: proc(5).
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import socket

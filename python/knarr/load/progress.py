@@ -1,7 +1,5 @@
 """How far the steps of a run are, and the last error that may explain why one is stuck."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """What the `until` of a `wait` step means for an object: one of the SDK's conditions, or `ready`, `bound` or `gone`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,8 +1,6 @@
 """Reads the YAML of a scenario. Unlike in a manifest, `y`, `n`, `1e3`, `0o7` and `08` are strings, and duplicate keys
 are errors."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

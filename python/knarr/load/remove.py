@@ -4,8 +4,6 @@ Every kind is searched for objects with the run's label. So this needs no state 
 the objects whose create request was still in progress.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence

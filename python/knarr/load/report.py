@@ -1,7 +1,5 @@
 """The result of a run as text, and a comparison of two results."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final

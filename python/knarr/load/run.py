@@ -1,8 +1,6 @@
 """One run: checks the cluster, creates namespaces and nodes, runs the steps, judges the result, and removes
 everything."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

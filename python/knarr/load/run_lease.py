@@ -1,7 +1,5 @@
 """Creates and renews the Lease that shows that a run is alive. Also finds other runs."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

@@ -5,8 +5,6 @@ A step is a mapping with one key, the name of the step. A field means the same i
 (script.py).
 """
 
-from __future__ import annotations
-
 import atexit
 import dataclasses
 import gc

@@ -10,8 +10,6 @@
 docs/reference/load-scenarios.md describes the steps.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr._arguments import check_mapping

@@ -5,8 +5,6 @@ The service levels are checked on the samples that the histograms gain during a 
 Source: perf-tests `clusterloader2/pkg/measurement/common/slos/api_responsiveness_prometheus.go`.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ A failed request, or a pod that did not start, counts as slower than every limit
 requests. Source: kubernetes/community `sig-scalability/slos/`: api_call_latency.md, pod_startup_latency.md.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from array import array

@@ -1,8 +1,6 @@
 """Runs the steps of a scenario. This module decides which requests to send and interprets the results. The core's
 threads send and measure them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

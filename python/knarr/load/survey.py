@@ -1,7 +1,5 @@
 """Surveys a cluster before a run: which workloads it has, and which addresses are in use."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network, ip_network

@@ -4,8 +4,6 @@ A miss is a limit that the run exceeded. A gap is anything that the scenario ask
 run has met its limits only if it has no misses and no gaps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

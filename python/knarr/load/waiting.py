@@ -4,8 +4,6 @@ The core tracks pods and nodes itself, because there may be hundreds of thousand
 the core keeps a journal of the objects' latest versions, and this module tests each version against the condition.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Samples the CPU time and memory of the server's processes during a run, and scrapes its metrics before and after."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

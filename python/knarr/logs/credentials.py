@@ -1,7 +1,5 @@
 """Reads the files of a LogEndpoint. No error quotes their content."""
 
-from __future__ import annotations
-
 import base64
 import re
 import ssl

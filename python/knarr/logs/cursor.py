@@ -4,8 +4,6 @@ A node sends live lines as it collects them, so lines are in time order only wit
 search therefore resumes a little before the newest line, and skips what each stream has already delivered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final

@@ -1,23 +1,17 @@
 """Connections to a LogEndpoint, for nodes that ship logs and masters that search them."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl
-from typing import TYPE_CHECKING
+
+lazy import aiohttp
 
 from knarr.logs import credentials as log_credentials
 from knarr.logs.settings import LogEndpoint
 
-if TYPE_CHECKING:
-    import aiohttp
-
 
 def open_session(endpoint: LogEndpoint, timeout_seconds: float) -> aiohttp.ClientSession:
     """Open a session with the endpoint's current credentials and a timeout per request. Raises CredentialsError."""
-    import aiohttp
-
     context, headers = log_credentials.tls_context(endpoint), log_credentials.read_headers(endpoint)
     return aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(ssl=context or True),

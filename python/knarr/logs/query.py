@@ -1,14 +1,11 @@
 """The query for a search of stored logs. Clients, masters and nodes all use this format."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from knarr._core import LogFilter
+lazy from knarr._core import LogFilter
 
 SEARCH_PATH = "/knarr/v1/logs"
 COMPONENTS = ("supervisor", "server", "controllers", "agent", "containerd")
@@ -98,8 +95,6 @@ class LogQuery:
         self.compile()
 
     def compile(self) -> LogFilter:
-        from knarr._core import LogFilter
-
         return LogFilter(self)
 
     def params(self) -> list[tuple[str, str]]:

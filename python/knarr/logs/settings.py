@@ -1,7 +1,5 @@
 """The settings of log collection, as the agent and the API server get them."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """How each pod of this node is attached to the bridge, from the recorded results of the CNI plugins."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 from ipaddress import IPv4Interface, IPv6Interface

@@ -12,8 +12,6 @@ condition's message: a value follows the last colon, and ports are PROTOCOL/NUMB
 words, but hosts of release 0.5 still match on them, so the wording must not change while that release is supported.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Repairs the pods' bridge. The CNI plugin sets it up, but only looks at it again when the next pod starts."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from ipaddress import IPv4Interface, IPv6Interface

@@ -20,8 +20,6 @@ There are two marks. Both are in the namespace itself and disappear with it:
     none          free    -                  no        free
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shlex

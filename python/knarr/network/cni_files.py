@@ -1,7 +1,5 @@
 """Reads a directory of CNI configurations as containerd does: the first file by name is the pod network."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

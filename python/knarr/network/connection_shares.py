@@ -14,8 +14,6 @@ A namespace has one account for both address families.
 The lowered rates apply only while the set `lease` has elements. The elements expire unless the agent renews them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -1,7 +1,5 @@
 """Limits the memory of the parsed objects that a node caches. Each namespace gets a share of each watch."""
 
-from __future__ import annotations
-
 import marshal
 from collections.abc import Callable
 from typing import Any

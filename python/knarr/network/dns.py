@@ -11,8 +11,6 @@ Nodes with kube-proxy use the network address of their pod range for DNS. The ta
 sent to that address.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -7,8 +7,6 @@ test queries go on until a server answers, so the fault clears even if pods have
 Servers that have never answered may be absent on purpose, so they are tested only while pods ask for public names.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -5,8 +5,6 @@ Accepting a packet in another table does not help, because a single drop is fina
 DOCKER-USER, which is meant for such rules. Source: Docker's "Packet filtering and firewalls".
 """
 
-from __future__ import annotations
-
 import shlex
 
 from knarr.network.family import IPV4, Family, family_of

@@ -24,8 +24,6 @@ With externalTrafficPolicy Local, external clients get only endpoints on this no
 endpoint. The same holds for a LoadBalancer if it has an endpoint on this node.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ Addresses and ranges are text here, as `values.py` has parsed them. That module 
 so a colon means IPv6.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable
 from dataclasses import dataclass

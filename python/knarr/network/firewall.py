@@ -6,8 +6,6 @@ host itself, pods may reach only cluster DNS and the API. `ufw.py` checks the po
 Each `cluster_cidr` here has the ranges of one family.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Mapping, Sequence

@@ -10,8 +10,6 @@ probe's socket closes, even if the agent is killed. A probe starts four processe
 filters forwarded packets. It is sent again when that program's rules change.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Restores the iptables rules of hostPorts after a flush, by running the CNI plugin portmap again."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

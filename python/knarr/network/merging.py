@@ -7,8 +7,6 @@ A key exists as long as any object has it. If several objects have the same key,
 decides the value. In this example that is `web`, or `www` once `web` is gone.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple

@@ -5,8 +5,6 @@ This module calls libnftables in this process, because a call takes 1 or 2 ms, w
 Source: nft(8), libnftables(3).
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """The network of one node, as separately supervised tasks: a failure of one does not stop the others."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -49,6 +47,7 @@ from knarr.network.ufw import UfwTable
 from knarr.network.values import Warn
 from knarr.network.virtual.pool import VirtualConfig
 from knarr.network.watches import RecordEvent, Watch
+lazy from knarr.network.virtual.node_task import PoolMember
 
 __all__ = ["LocalPod", "NetworkConfig", "NetworkError", "NodeNetwork"]
 
@@ -271,8 +270,6 @@ class NodeNetwork:
             start("firewall", partial(reconcile, self._open_firewall, hint, self._firewall_due))
             start("service-proxy", self._run_proxy)
             if (virtual := self._config.virtual_addresses) and virtual.pool:
-                from knarr.network.virtual.node_task import PoolMember
-
                 member = PoolMember(self._config.node_name, virtual, self._proxy, self._own_node)
                 start("virtual-addresses", member.run, critical=False)
             start("network-policies", self._enforcer.run)

@@ -3,8 +3,6 @@
 A namespace that has used up its share waits. Its changes are coalesced and applied later, never dropped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The loop that keeps one part of the kernel's state as desired."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -1,8 +1,6 @@
 """Removes a node's network at `knarr down`. When only the agent stops, the service proxy and cluster DNS leave the
 network in place, so that connections survive a restart."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from knarr.network import firewall

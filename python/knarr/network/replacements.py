@@ -1,7 +1,5 @@
 """Recognizes other service proxies and policy engines by their links, tables and chains."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 The kernel's answer obeys the rules of `ip rule`, so it covers the tables of a VPN. No packet is sent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -4,8 +4,6 @@ Source: Kubernetes' Service and EndpointSlice API, kube-proxy (`pkg/proxy/servic
 `topology.go`).
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace

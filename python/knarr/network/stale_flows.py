@@ -3,8 +3,6 @@
 Each deletion scans all tracked connections, which takes seconds if a pod has filled the table.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

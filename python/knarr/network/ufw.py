@@ -6,8 +6,6 @@ So these tables repeat the operator's rules there, for the address and port that
 Source: ufw 0.36, `backend_iptables.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 

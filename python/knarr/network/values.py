@@ -4,8 +4,6 @@ server, so a user's text is never read as a command or a host name.
 The API accepts more than Python does: leading zeros, which are decimal, and IPv4 addresses mapped into IPv6.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Callable, Iterable

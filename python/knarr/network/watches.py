@@ -1,7 +1,5 @@
 """Feeds API objects to one network task. An object that cannot be used gets an Event and affects no other object."""
 
-from __future__ import annotations
-
 import logging
 import marshal
 import time

@@ -6,8 +6,6 @@ roles are derived from the declaration. A wrong argument raises TypeError or Val
 docs/guides/operators.md has examples.
 """
 
-from __future__ import annotations
-
 import os
 
 from knarr.client.kubeconfig import connect
@@ -37,6 +35,8 @@ from knarr.operators.owning import Row, controller, own, set_status
 from knarr.operators.plans import Event, Plan, Write, reference
 from knarr.operators.rbac import roles
 from knarr.operators.views import given
+lazy from knarr.controllers.runtime.main import run_in_new_loop
+lazy from knarr.operators.running import Operator
 
 __all__ = [
     "Controller",
@@ -84,9 +84,6 @@ def run(
     this name runs the controllers. The Lease is in the watched namespace, or else in kube-system. `port` serves
     /healthz, /readyz and /metrics, on `address` or by default on all addresses. Raises ConfigError, LostLease, OSError.
     """
-    from knarr.controllers.runtime.main import run_in_new_loop
-    from knarr.operators.running import Operator
-
     loaded = load(controllers)
     check_operator(loaded, watch_namespace)
     check_integer("port", port, 0)

@@ -1,7 +1,5 @@
 """The argument checks that all parts of the framework share."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Callable, Collection, Mapping

@@ -1,7 +1,5 @@
 """Builds the `conditions` of a status."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

@@ -1,9 +1,8 @@
 """The public versions of `Controller` and its parts, which check their arguments."""
 
-from __future__ import annotations
-
 import inspect
 import re
+from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,7 +32,7 @@ _LABEL_KEY: Final = re.compile(r"(?!metadata\.labels\.)([-a-z0-9.]+/)?[-\w.]+")
 
 def check_function(name: str, function: Callable[..., Any], *parameters: str) -> None:
     try:
-        inspect.signature(function, follow_wrapped=False).bind(*parameters)
+        inspect.signature(function, follow_wrapped=False, annotation_format=Format.FORWARDREF).bind(*parameters)
     except TypeError:
         raise wrong_shape(name, f"a function of ({', '.join(parameters)})", function) from None
     except ValueError:  # A compiled function may have no signature.

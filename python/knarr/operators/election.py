@@ -8,8 +8,6 @@ Once a substitute exists, a candidate with access to both Leases must hold both.
 Lease must hold that Lease.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Shorthands for the usual operator: it reconciles one kind, owns objects of others, and writes a status."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """The public versions of `Plan` and its parts, which check their arguments."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, get_args

@@ -1,7 +1,5 @@
 """The ServiceAccount and the roles of an operator."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 

@@ -13,8 +13,6 @@ Any other reconcile ends the series. So does a plan with `requeue_after=0`, beca
 many steps. Nothing here reads a clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple

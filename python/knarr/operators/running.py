@@ -1,7 +1,5 @@
 """Runs users' controllers: checks their views and plans, compares them with the server, and serves their health."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Compares resources and field paths with the types of the built-in kinds, or with a custom kind's OpenAPI schema."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

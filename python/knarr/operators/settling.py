@@ -5,8 +5,6 @@ becomes idle, fails, stalls, or keeps writing without being in a write loop (a "
 counted in polls on the operator's own event loop, so a busy machine gets more time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ inferred from the cluster's data, and tenants control that data. So those mistak
 and only logs in production.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 

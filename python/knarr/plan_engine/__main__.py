@@ -1,7 +1,5 @@
 """The child process of a plan. `knarr.planning.child` starts it, and describes its messages."""
 
-from __future__ import annotations
-
 import gc
 import json
 import logging
@@ -16,6 +14,8 @@ from typing import Final, NoReturn
 
 from knarr.client.protocol import Object
 from knarr.planning.errors import PlanError
+lazy from knarr.cluster import assembly
+lazy from knarr.plan_engine.control_plane import ControlPlane
 
 _ALLOCATIONS_BETWEEN_COLLECTIONS: Final = 200_000
 
@@ -68,9 +68,6 @@ class _Parent:
 def main() -> None:
     gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
     logging.disable(logging.CRITICAL)
-    from knarr.cluster import assembly  # Imported after the GC is tuned, because imports allocate the most memory.
-    from knarr.plan_engine.control_plane import ControlPlane
-
     with assembly.temporary_folder() as folder:
         parent = _Parent(folder)
         control_plane = ControlPlane(folder, parent.admit, parent.read_sockets)

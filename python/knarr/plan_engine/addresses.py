@@ -1,7 +1,5 @@
 """Finds the addresses and ports that a Service loses, and conflicts over the nodes' ports. Pure functions."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 

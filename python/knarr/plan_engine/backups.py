@@ -1,7 +1,5 @@
 """What a lost node or a deleted password means for the backups of volumes. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress

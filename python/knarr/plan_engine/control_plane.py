@@ -1,7 +1,5 @@
 """The control plane of a plan's copy. Its methods are the calls that `knarr.planning` makes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

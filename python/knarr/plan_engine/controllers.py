@@ -4,8 +4,6 @@ A copy does not run the controllers that depend on the date or on metrics (CronJ
 nodes or sign with the cluster's keys. It also omits the endpoint controllers, because the report computes endpoints.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Follows a change from moment to moment, to find effects that the states before and after it do not show."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import NamedTuple
 

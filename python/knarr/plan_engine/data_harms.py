@@ -3,8 +3,6 @@
 diagnosis/data_losses.py compares where each path's data is stored before and after the change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice

@@ -3,8 +3,6 @@
 It replays the change. At each moment, it compares the affected rows of the table of entrances with the original rows.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Compares a row of the table of entrances before a change with the same row during or after the change."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Set
 from functools import cached_property

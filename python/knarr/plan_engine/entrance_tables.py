@@ -1,7 +1,5 @@
 """Builds the table of entrances for one moment of a copy, and finds the rows that a step of the change can affect."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace

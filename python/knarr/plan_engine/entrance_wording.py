@@ -1,7 +1,5 @@
 """Messages that tell the user why an entrance closes, or why the plan cannot judge it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.diagnosis.entrances.rows import Code, Obstacle

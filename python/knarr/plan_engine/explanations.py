@@ -1,7 +1,5 @@
 """Asks the copy why pods stay Pending, and which budgets block a drain."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from knarr.client import resources
@@ -15,6 +13,7 @@ from knarr.plan_engine.records import Key, Ref
 from knarr.plan_engine.workloads import harm
 from knarr.planning.report import Harm
 from knarr.values import selector_matches, selector_text
+lazy from knarr.diagnosis import diagnose
 
 
 def pending_reasons(
@@ -43,8 +42,6 @@ def pending_reasons(
 
 def _ask_why(client: HttpClient, key: Key) -> str:
     """Diagnose a pod as `knarr why` does. Keeps only the scheduler's evidence, since the rest differs between runs."""
-    from knarr.diagnosis import diagnose
-
     diagnosis = finish(diagnose(client, resources.PODS, key[1], key[0]))
     if not diagnosis.findings:
         return diagnosis.summary

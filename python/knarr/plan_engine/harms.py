@@ -1,7 +1,5 @@
 """The harm that a change has done to claims, volumes and the control plane. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from knarr.kits.text.wording import format_names

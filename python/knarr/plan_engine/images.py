@@ -1,7 +1,5 @@
 """The images that a pod cannot pull, and whether a node has them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cached_property
@@ -12,6 +10,8 @@ from knarr.client.protocol import Object
 from knarr.kits.objects import at, name_of
 from knarr.plan_engine.inventory import Inventory
 from knarr.planning.node_images import has_image
+lazy from knarr.agent.images.image_list import entries
+lazy from knarr.containerd import full_name
 
 #: Matches the image names that no registry serves. Podman names its local builds `localhost/...`, and `.invalid` is
 #: reserved for hosts that never resolve.
@@ -38,8 +38,6 @@ def local_images(spec: Object) -> Iterator[tuple[str, str]]:
 
 
 def full_image_name(image: str) -> str:
-    from knarr.containerd import full_name  # Imported late, because few plans need this package.
-
     return full_name(image)
 
 
@@ -47,8 +45,6 @@ def loaded_images(config_map: Object | None) -> dict[str, tuple[str, ...]]:
     """Map the full name of each image from `knarr image load` to the nodes that get it. Empty means all nodes."""
     if not config_map:
         return {}
-    from knarr.agent.images.image_list import entries
-
     return {name: each.nodes for each in entries(config_map) for name in (each.name, each.reference)}
 
 

@@ -1,7 +1,5 @@
 """Keeps the records of a server's objects up to date. It reads the store's own changes, so it is never behind."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Stands in for all kubelets. It starts new pods and ends terminating pods, and leaves all other pods alone."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the ports on which a copy's pods listen, and reports probes that go to a port on which nothing listens."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Looks up in a copy the objects that pods need to start. `knarr why` does the same in a real cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 

@@ -6,8 +6,6 @@ Only obstacles that the change causes are reported. So the checks also run once 
 that could change their results. The checks skip the namespaces that the change does not touch.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Final

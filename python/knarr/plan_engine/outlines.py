@@ -1,7 +1,5 @@
 """A copy's workloads, claims, volumes and nodes at one moment, for checks that need more than records.py keeps."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Final

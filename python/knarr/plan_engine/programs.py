@@ -1,7 +1,5 @@
 """What a pod runs, and which ports it names. Replicas share one record."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

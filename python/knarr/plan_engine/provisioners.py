@@ -1,7 +1,5 @@
 """Stands in for all volume provisioners: it creates the volumes that claims ask for, and deletes released ones."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The few facts about each object that the stand-ins and the report need."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 

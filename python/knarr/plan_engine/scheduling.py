@@ -3,8 +3,6 @@
 A scheduler that ran all the time would race with the controllers, and nobody could tell when it is done.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

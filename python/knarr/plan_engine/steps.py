@@ -7,8 +7,6 @@ A step lets the controllers react until they are idle, and then does the first o
 New pods start last, after everything that could remove a ready pod. So the plan sees the moment of lowest availability.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

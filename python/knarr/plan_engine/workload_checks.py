@@ -1,7 +1,5 @@
 """Checks whether each workload keeps its data, can get its images, and could start a new pod after the change."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from dataclasses import replace

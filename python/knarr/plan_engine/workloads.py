@@ -1,7 +1,5 @@
 """Finds what a change has done to the pods of each workload, and which effects are harmful. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

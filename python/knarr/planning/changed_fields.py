@@ -1,7 +1,5 @@
 """The fields that a command changes in an object, as lines for the report."""
 
-from __future__ import annotations
-
 from knarr.client.field_diff import field_changes
 from knarr.client.field_diff_text import short_form
 from knarr.kits.objects import Object

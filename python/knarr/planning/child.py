@@ -5,8 +5,6 @@ the reply, the child may ask `{"admit": POD}` or `{"sockets": [NODE, NAMESPACE]}
 side.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Cleans objects before they enter a copy. Removes Secrets' values, and every address that the copy could call."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import hmac

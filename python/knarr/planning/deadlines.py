@@ -1,7 +1,5 @@
 """Reports the running pods that get a new or shorter `activeDeadlineSeconds`, which the copy's nodes do not enforce."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from knarr.client import resources

@@ -4,8 +4,6 @@ A dry run sees the cluster without the earlier writes of the same change. For ex
 because of a quota that the change has already raised. In such cases the copy decides, because it has those writes.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The errors of a plan."""
 
-from __future__ import annotations
-
 
 class PlanError(Exception):
     """No plan can be made, for example because the cluster is too large."""

@@ -1,7 +1,5 @@
 """The only way from a plan to the real cluster. It lets reads pass, and turns each write into a dry run."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

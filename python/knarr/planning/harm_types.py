@@ -3,8 +3,6 @@
 docs/reference/plan.md explains each name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, Literal, get_args
 

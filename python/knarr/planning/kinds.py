@@ -3,8 +3,6 @@
 A kind that is not named here never reaches a copy. That keeps webhooks and APIServices out of it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

@@ -8,8 +8,6 @@
 Time passes in the copy only while the command sleeps.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Which images a node has. A copy keeps only checksums of their names, because the lists are most of a Node's size."""
 
-from __future__ import annotations
-
 import zlib
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Asks the real nodes whether a change would end a pod that has data in an emptyDir or in an image's VOLUME."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from typing import Any, Final, NamedTuple
 

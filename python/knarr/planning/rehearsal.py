@@ -1,7 +1,5 @@
 """The steps of a plan: copy the cluster, let the copy settle, run the command, and let it settle again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from dataclasses import asdict

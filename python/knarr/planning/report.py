@@ -1,7 +1,5 @@
 """The result of a plan, as values and as JSON."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Final, Literal
 

@@ -1,7 +1,5 @@
 """The records of which a plan's report consists."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from knarr.planning.harm_types import Impact

@@ -1,7 +1,5 @@
 """A plan's report as text that fits a screen."""
 
-from __future__ import annotations
-
 import textwrap
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

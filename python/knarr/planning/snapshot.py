@@ -1,7 +1,5 @@
 """Reads the objects of a cluster with the user's own rights, and cleans them for a copy."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from collections.abc import Iterable, Iterator

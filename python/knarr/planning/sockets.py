@@ -1,7 +1,5 @@
 """Asks the real cluster's nodes which ports their pods listen on."""
 
-from __future__ import annotations
-
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish

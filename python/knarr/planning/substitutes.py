@@ -3,8 +3,6 @@
 Without a substitute, the copy's controllers would treat the object as deleted, and act on the objects that refer to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

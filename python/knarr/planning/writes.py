@@ -1,7 +1,5 @@
 """An object that a change writes, as it is before and after."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from knarr.client.protocol import Object, Resource

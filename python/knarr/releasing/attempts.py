@@ -1,7 +1,5 @@
 """Tries one port once: from this machine, or inside a pod through the API server. All functions block."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The beginning of a release: takes the lock, finds out whether an earlier release is continued, and prints the id."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -1,21 +1,17 @@
 """What a caller gives to the transaction: its objects, its steps, and the user's options."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from threading import Event
-from typing import TYPE_CHECKING, Final, Literal, Protocol
+from typing import Final, Literal, Protocol
 
 from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.kits.objects import Object
 from knarr.planning.report import PlanReport
 from knarr.planning.writes import Write
-
-if TYPE_CHECKING:
-    from knarr.planning.rehearsal import Rehearsal
-    from knarr.releasing.earlier_runs import EarlierRuns
+lazy from knarr.planning.rehearsal import Rehearsal
+lazy from knarr.releasing.earlier_runs import EarlierRuns
 
 TIMEOUT_SECONDS: Final = 600.0
 WATCH_SECONDS: Final = 10.0

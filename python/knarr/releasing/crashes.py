@@ -1,7 +1,5 @@
 """Watches the pods of a release for crashes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from knarr.client.http import HttpClient

@@ -1,7 +1,5 @@
 """Decides whether a failed release may have changed data that the previous version might then misread. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 

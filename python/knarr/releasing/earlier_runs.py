@@ -10,8 +10,6 @@ run knows that a write has happened if the version differs, and hands its effect
 The notes hold no values, because anybody who may write Leases can read and forge them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence

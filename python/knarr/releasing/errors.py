@@ -1,14 +1,10 @@
 """How a release fails."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
 
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.planning.report import Unknown
+lazy from knarr.planning.report import Unknown
 
 #: The exit code for the verdict "cannot tell", the same as in `knarr plan`.
 CANNOT_TELL_CODE: Final = 3

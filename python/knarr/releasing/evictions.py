@@ -1,7 +1,5 @@
 """Finds out whether a release has failed because a node ran short of something, and evicted a pod."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from knarr.client.http import HttpClient

@@ -1,7 +1,5 @@
 """Handles a failed release: decides whether to roll back, checks that the rollback worked, and writes the report."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Checks that the ports which a release publishes are free. The load balancer would report a conflict too late."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Iterator, Sequence

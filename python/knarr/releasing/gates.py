@@ -3,8 +3,6 @@
 The checks follow from what the workload's entrances answered before the release. This module sends no request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final

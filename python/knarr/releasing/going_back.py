@@ -1,7 +1,5 @@
 """Rolls back a release's writes, by undoing its history entry, or from memory where the history cannot help."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace

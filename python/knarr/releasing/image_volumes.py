@@ -3,8 +3,6 @@
 The plan asks the nodes for such data. Without an answer, it does not even know that the image has a VOLUME.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from knarr.client.errors import ApiError, ConnectionFailed

@@ -4,8 +4,6 @@ The API server asks the nodes (apiserver/routes/images.py). No object is created
 All functions need a blocking client, and raise ApiError.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import time

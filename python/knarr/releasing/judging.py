@@ -1,7 +1,5 @@
 """Compares what the entrances did before a release and after it. It reads no clock and sends no request."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 

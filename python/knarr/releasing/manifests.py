@@ -8,11 +8,9 @@
 6. Removals.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from knarr.client import resources
 from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, NotFound
@@ -40,9 +38,7 @@ from knarr.releasing.writes import (
     selects,
     stops_first,
 )
-
-if TYPE_CHECKING:
-    from knarr.planning.rehearsal import Rehearsal
+lazy from knarr.planning.rehearsal import Rehearsal
 
 #: Other objects depend on these kinds. The server may refuse an object just because its prerequisite is still missing.
 _PREREQUISITES: Final = (

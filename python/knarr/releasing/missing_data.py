@@ -1,7 +1,5 @@
 """Finds the workloads whose volume has lost its directory. apiserver/routes/missing_volumes.py gives the verdict."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 The manifest's mounts stay the same, so no plan sees the move. The new program would start empty, and seem to work.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator, Mapping, Sequence
 

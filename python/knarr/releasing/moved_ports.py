@@ -5,8 +5,6 @@ the gate usually detects a wrong port. But that is too late for a workload that 
 The old pod is gone by then, and a workload that has run on its data is not rolled back.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Which findings of the plan stop a release, and which are only worth a warning. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 A check that cannot be made stops the release, unless the user accepts `not-read`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -10,8 +10,6 @@ trials.py sends the requests, and judging.py compares the results.
 The client must be a blocking one, and the methods raise ApiError.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What the checks of a release return, and the clock that they wait on."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ a log collector stores the request, and a printer prints it. So a port gets a re
 the port speaks HTTP.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final, Literal

@@ -3,8 +3,6 @@
 A reader need not be one of the release's own objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from knarr.client.http import HttpClient

@@ -6,8 +6,6 @@ Lease what worked before.
 Leases are used because the history does not record them, and a namespace's `admin` may write them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random
@@ -32,6 +30,7 @@ from knarr.kits.system.paths import short_id
 from knarr.kits.text.timestamps import format_micro_time, seconds_or_zero
 from knarr.releasing.earlier_runs import Note
 from knarr.undo.objects import Key
+lazy from knarr.kits.system.process import Process, boot_id
 
 RELEASE: Final = "knarr.dev/release"  # the label of such a Lease, and the annotation with its record
 _OBJECTS: Final = "knarr.dev/release-objects"
@@ -223,8 +222,6 @@ def _own_process() -> dict[str, Any] | None:
     """This process, and a digest of the place in which its pid has a meaning. None on a system without /proc."""
     if sys.platform != "linux":
         return None
-    from knarr.kits.system.process import Process, boot_id
-
     if (process := Process.of(os.getpid())) is None:
         return None
     # The user counts too, because /proc may hide the processes of others.
@@ -236,8 +233,6 @@ def _has_died(holder: Any, own: dict[str, Any] | None) -> bool:
     """Whether the process that holds a Lease is known to have ended."""
     if not (own and isinstance(holder, dict) and holder.get("place") == own["place"]):
         return False
-    from knarr.kits.system.process import Process
-
     return Process.from_json(holder) is None
 
 

@@ -1,7 +1,5 @@
 """Reads a workload with its pods, and reports the progress of its rollout."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from dataclasses import dataclass

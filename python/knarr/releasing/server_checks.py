@@ -1,7 +1,5 @@
 """Has the API server make a check that needs more rights than the user may have."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, NotFound

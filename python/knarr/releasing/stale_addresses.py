@@ -4,8 +4,6 @@ A Compose service's name resolves to its pods' own addresses. A proxy such as ng
 The stale address shows only when the old pod has stopped, which may be half a minute after the switch.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Tells a pod that cannot come from one that is only slow, where the pod's status alone does not say which."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

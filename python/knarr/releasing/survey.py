@@ -1,7 +1,5 @@
 """Reads the table of entrances for the namespaces of a release, with the sockets of their pods."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Collection, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """`Switching` lets the steps of a change add gates to the workloads that they write, and wait for those workloads."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The signs that the new pods of a rollout will not work, however long one waits. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 

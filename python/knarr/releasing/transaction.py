@@ -5,8 +5,6 @@ preparing --> switching --> watching --> done
     '--> refused                 '--> failed: it stays until the next release, or an undo
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

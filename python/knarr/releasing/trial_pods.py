@@ -4,8 +4,6 @@ A short-lived pod looks the command up with the image's shell. It runs nothing o
 label, Secret or token.
 """
 
-from __future__ import annotations
-
 import posixpath
 import time
 from collections.abc import Sequence

@@ -7,8 +7,6 @@
 | a connection to the public address | the whole path, as a user sees it | a network route from this machine |
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial

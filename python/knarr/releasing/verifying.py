@@ -1,7 +1,5 @@
 """The last phase of a release: probes its entrances (Ingresses, routes, Services, hostPorts), and watches its pods."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 A write's effects include those that earlier runs of its release have had. `remaining` leaves these out.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from enum import StrEnum

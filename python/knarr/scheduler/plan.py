@@ -1,7 +1,5 @@
 """The results of a `Snapshot`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, overload

@@ -5,8 +5,6 @@ the offending pods fail. If a call times out, its pods stay unscheduled, and the
 call has returned. This affects only the pods that the plugin's `concerns` method accepts.
 """
 
-from __future__ import annotations
-
 import inspect
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set

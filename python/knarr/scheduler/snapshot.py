@@ -1,7 +1,5 @@
 """`Snapshot`: an in-memory copy of a cluster for simulating scheduling."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from array import array

@@ -1,7 +1,5 @@
 """Simulates the steps before scheduling: controllers create pods, and admission sets their priorities."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final

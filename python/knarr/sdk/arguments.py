@@ -3,13 +3,12 @@
 An argument's name selects its check. `checked` fails at import if a method has an argument without a check.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 import os
 import re
 import time
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Mapping, Set
 from datetime import datetime, timedelta
 from functools import wraps
@@ -48,7 +47,7 @@ def _function(*arguments: str) -> Check:
         if not callable(value) or inspect.iscoroutinefunction(value) or inspect.isasyncgenfunction(value):
             return False
         try:
-            inspect.signature(value, follow_wrapped=False).bind(*arguments)
+            inspect.signature(value, follow_wrapped=False, annotation_format=Format.FORWARDREF).bind(*arguments)
         except TypeError:
             return False
         except ValueError:  # Some built-in functions have no signature.

@@ -1,12 +1,10 @@
 """The connection and the reading methods of `Client`. `Client` inherits this class, and `SyncClient` wraps it."""
 
-from __future__ import annotations
-
 import math
 import os
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Self, Unpack, overload
+from typing import Any, Final, Literal, NamedTuple, Self, Unpack, overload
 
 from knarr.client.errors import ConnectionFailed, Expired, NotFound
 from knarr.client.http import HttpClient
@@ -52,10 +50,8 @@ from knarr.sdk.wait import (
     has_rollouts,
     parse,
 )
-
-if TYPE_CHECKING:
-    from knarr.diagnosis import Diagnosis
-    from knarr.sdk.informer import Informer
+lazy from knarr.diagnosis import Diagnosis, diagnose, diagnose_all
+lazy from knarr.sdk.informer import Informer
 
 PAGE: Final = 500
 _NOT_CREATED: Final = "does not exist; if something is about to create it, wait for 'create' first"
@@ -300,8 +296,6 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
     ) -> Informer:
         """A local cache of all objects, kept up to date: `async with client.informer("pods", index={"node":
         "spec.nodeName"}) as pods: pods.by("node", "node-1")`."""
-        from knarr.sdk.informer import Informer
-
         return Informer(self, kind, namespace, label_selector(labels), field_selector(fields), index or {}, on_change)
 
     @checked(target=optional_reference)
@@ -310,8 +304,6 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
     ) -> Diagnosis:
         """Diagnose an object, down to the root cause. Without a target, diagnose everything in the namespace. `print`
         the result for the text of `knarr why`. `connect` also tries the ports of Services. Raises NotFound."""
-        from knarr.diagnosis import diagnose, diagnose_all
-
         if target is None:
             if name:
                 raise InputError(f"the kind of {name!r} is missing")

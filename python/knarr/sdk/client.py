@@ -10,10 +10,7 @@ kubectl, or a class of `knarr.types`. With a class, editors can complete field n
 client's default (from the kubeconfig), and "*" means all namespaces.
 """
 
-from __future__ import annotations
-
 import os
-from typing import TYPE_CHECKING
 
 from knarr.client.errors import ApiError
 from knarr.client.kubeconfig import ConfigError, Connection
@@ -21,9 +18,7 @@ from knarr.client.rollouts import RolloutFailed
 from knarr.sdk.async_client import AsyncClient, Event
 from knarr.sdk.objects import InputError
 from knarr.sdk.wait import JobFailed, WaitTimeout
-
-if TYPE_CHECKING:
-    from knarr.sdk.sync import SyncClient
+lazy from knarr.sdk.sync import SyncClient
 
 
 class Client(AsyncClient):
@@ -39,8 +34,6 @@ class Client(AsyncClient):
         field_manager: str = "knarr-client",
     ) -> SyncClient:
         """A client with the same methods, without `await`."""
-        from knarr.sdk.sync import SyncClient
-
         return SyncClient(kubeconfig, context=context, namespace=namespace, field_manager=field_manager)
 
 

@@ -1,7 +1,5 @@
 """The methods of `Client` that reach into containers."""
 
-from __future__ import annotations
-
 import copy
 import math
 import os
@@ -9,7 +7,7 @@ import time
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal, Unpack, overload
+from typing import Any, Final, Literal, Unpack, overload
 
 from knarr._arguments import is_text, wrong_shape
 from knarr.client import workloads
@@ -25,9 +23,8 @@ from knarr.sdk.objects import InputError
 from knarr.sdk.signatures import ExecOptions
 from knarr.sdk.streams import Command, Logs
 from knarr.sdk.wait import JobFailed, WaitTimeout
-
-if TYPE_CHECKING:
-    from knarr.sdk.forward import Forward
+lazy from knarr.sdk.copy import copy as copy_files
+lazy from knarr.sdk.forward import Forward
 
 _POD_SECONDS: Final = 60.0  # the wait for a workload's first pod, if the call has no timeout
 _POSITIVE_SECONDS: Final = must_be(
@@ -195,7 +192,6 @@ class Containers:
     def port_forward(self, pod: Any, port: int, *, namespace: str | None = None, local_port: int = 0) -> Forward:
         """Forward a local port to a pod: `async with client.port_forward("web-0", 80) as local:` returns the port on
         127.0.0.1."""
-        from knarr.sdk.forward import Forward
 
         async def resolve() -> Target:
             found, owner, chosen = await self._resolve_pod(pod, namespace)
@@ -216,8 +212,6 @@ class Containers:
         namespace: str | None = None,
     ) -> None:
         """Copy a file or folder between this machine and a container, which must have tar. One side is `pod:/path`."""
-        from knarr.sdk.copy import copy as copy_files
-
         await copy_files(self._http, partial(self._pod_and_container, container, namespace), source, to)
 
     async def _pod_and_container(

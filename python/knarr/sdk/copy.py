@@ -1,11 +1,10 @@
 """`Client.cp`: reads its two paths, and turns a failure of tar into an exception."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path, PurePosixPath
+lazy import asyncio
 
 from knarr.client.containers.copy import Container, download, is_directory, upload
 from knarr.client.containers.remote import Session, open_session
@@ -55,8 +54,6 @@ async def copy(
         if isinstance(http.wire, Blocking):
             run()
         else:
-            import asyncio
-
             await asyncio.to_thread(run)
     finally:
         for session in sessions:  # this also ends the thread of a cancelled copy

@@ -1,7 +1,5 @@
 """Forwards a local port to a pod, for the duration of a `with` block."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from knarr.client.containers.forward import Forwarder, check_access, listen

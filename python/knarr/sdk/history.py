@@ -3,14 +3,12 @@
 `knarr history` also uses this module to select an object or a kind.
 """
 
-from __future__ import annotations
-
 import re
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from knarr.client.command_headers import one_command
 from knarr.client.errors import Forbidden, InputError
@@ -21,9 +19,10 @@ from knarr.client.recent_commands import noted_command
 from knarr.sdk.arguments import ENTRY_ID, USER_NAME, checked, optional_reference
 from knarr.sdk.kinds import ALL, Kinds, Target
 from knarr.sdk.selectors import Selector, label_selector
-
-if TYPE_CHECKING:
-    from knarr.client.history import Filters, History
+lazy from knarr.client.deletion_causes import DEFINITIONS
+lazy from knarr.client.history import Filters, History, read_changes
+lazy from knarr.client.history_commands import read_commands
+lazy from knarr.client.past import check_past, client_at
 
 _SEARCHED_CHANGES_MAX: Final = 500  # the limit when searching the history for a kind that is no longer served
 
@@ -73,8 +72,6 @@ class HistoryReading:
         limit: the number of entries; None for all.
         Raises HistoryUnavailable if the cluster keeps no history.
         """
-        from knarr.client.history_commands import read_commands
-
         if isinstance(target, str) and re.fullmatch("[0-9a-f]{10}", target):
             raise InputError(f"{target!r} is the id of an entry, not a kind: write entry={target!r}")
         filters = await select_changes(self._http, self._kinds, target, name, namespace, entry=entry, all=all)
@@ -91,8 +88,6 @@ class HistoryReading:
         if at is None:
             yield self._http
             return
-        from knarr.client.past import check_past, client_at
-
         time = parse_past_moment("at", at)
         await check_past(self._http, time, namespace or None)
         try:
@@ -155,9 +150,6 @@ async def _find_kind(http: HttpClient, kinds: Kinds, kind: Any, filters: Filters
 
 async def _deleted_kind(http: HttpClient, word: str, filters: Filters) -> Resource | None:
     """Look for a kind in the history: first among the CRDs, and then among the objects that the user may see."""
-    from knarr.client.deletion_causes import DEFINITIONS
-    from knarr.client.history import read_changes
-
     name, _, group = word.lower().partition(".")
     query: Filters = {**DEFINITIONS, "include": "lasting"}
     with suppress(Forbidden):

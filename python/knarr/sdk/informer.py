@@ -1,7 +1,5 @@
 """`Informer`: a local cache of all objects of a kind, with indexes, which is updated in the background."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set, ValuesView

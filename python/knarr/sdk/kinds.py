@@ -1,7 +1,5 @@
 """Resolves a word, an object or a class of knarr.types to a resource."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """`Client.search_logs`."""
 
-from __future__ import annotations
-
 import time
 import warnings
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """`Object`: a dict whose keys also work as attributes. Objects are read from mappings, YAML texts and files."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from functools import cache

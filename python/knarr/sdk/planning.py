@@ -1,9 +1,8 @@
 """The methods of `Client` that try a change on a copy of the cluster. docs/guides/plan.md is the manual."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 from knarr.client import drain
 from knarr.client.http import HttpClient
@@ -14,11 +13,10 @@ from knarr.sdk.kinds import Kinds
 from knarr.sdk.objects import InputError, wrap_dicts
 from knarr.sdk.signatures import Propagation
 from knarr.sdk.writing import Manifest, Writing
-
-if TYPE_CHECKING:
-    from knarr.planning import PlanReport
-    from knarr.planning.child import Child
-    from knarr.planning.rehearsal import Rehearsal
+lazy from knarr.planning import PlanReport
+lazy from knarr.planning.child import Child
+lazy from knarr.planning.errors import CommandStuck, PlanError
+lazy from knarr.planning.rehearsal import Rehearsal, rehearse
 
 _FLAG = must_be("True or False", lambda value: isinstance(value, bool), optional=False)
 
@@ -38,8 +36,6 @@ class Planning(Writing):
         what = list(what) if isinstance(what, Iterator) else what  # The command may run twice.
 
         async def apply(copy: Writing, rehearsal: Rehearsal) -> None:
-            from knarr.planning.errors import CommandStuck, PlanError
-
             try:
                 await copy.apply(what, namespace=namespace, force=force)
             except CommandStuck:  # `apply` can get stuck only while it waits for a new CRD's kind.
@@ -87,8 +83,6 @@ class Planning(Writing):
     async def _plan(
         self, change: str, namespace: str | None, command: Callable[[Writing, Rehearsal], Awaitable[object]]
     ) -> PlanReport:
-        from knarr.planning.rehearsal import rehearse
-
         default_namespace = self._kinds.default_namespace
         children: list[Child] = []
 
@@ -109,8 +103,6 @@ class Planning(Writing):
 
         if isinstance(self._http.wire, Blocking):
             return plan()
-        import asyncio
-
         try:
             return await asyncio.to_thread(plan)
         except asyncio.CancelledError:
@@ -120,8 +112,6 @@ class Planning(Writing):
 
 
 async def _drain(http: HttpClient, node: str, options: drain.DrainOptions) -> None:
-    from knarr.planning import PlanError
-
     await drain.cordon(http, node)
     chosen = []
     for pod in (await http.list(PODS, field_selector=f"spec.nodeName={node}"))["items"]:

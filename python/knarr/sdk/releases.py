@@ -1,13 +1,12 @@
 """`Client.apply(atomic=True)`: gives the objects to a release. docs/guides/releases.md is the manual."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from numbers import Real
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
+lazy import asyncio
 
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
@@ -15,10 +14,10 @@ from knarr.client.wire import Blocking, finish
 from knarr.sdk.arguments import must_be
 from knarr.sdk.kinds import Kinds, Target
 from knarr.sdk.objects import InputError, Object, wrap_dicts
-
-if TYPE_CHECKING:
-    from knarr.releasing.change import Options
-    from knarr.releasing.manifests import Manifest, ManifestChange
+lazy from knarr.planning.harm_types import check_acceptable
+lazy from knarr.releasing.change import TIMEOUT_SECONDS, WATCH_SECONDS, Options
+lazy from knarr.releasing.manifests import Manifest, ManifestChange
+lazy from knarr.releasing.transaction import Outcome, release
 
 log = logging.getLogger(__name__)
 
@@ -55,9 +54,6 @@ class AtomicArguments(NamedTuple):
             raise InputError("dry_run cannot be used with atomic=True: plan_apply shows what it would do")
 
     def options(self) -> Options:
-        from knarr.planning.harm_types import check_acceptable
-        from knarr.releasing.change import TIMEOUT_SECONDS, WATCH_SECONDS, Options
-
         try:
             check_acceptable(self.accept or ())
         except ValueError as error:
@@ -82,8 +78,6 @@ async def apply_atomically(
     atomic_arguments: AtomicArguments,
 ) -> list[Any]:
     """Apply the objects in a release, and return them as written. Cancelling the call stops the release like Ctrl-C."""
-    from knarr.releasing.transaction import Outcome, release
-
     options = atomic_arguments.options()
     manifests = [await _manifest_of(kinds, each, items, namespace) for each in items]
     refs = [each.ref for each in manifests]
@@ -97,7 +91,6 @@ async def apply_atomically(
     if is_blocking:
         outcome: Outcome | None = release(client, change, options)
     else:
-        import asyncio
 
         def run() -> Outcome | None:
             with suppress(KeyboardInterrupt):  # If it propagated, the interrupt would end the event loop.
@@ -115,8 +108,6 @@ async def apply_atomically(
 
 
 async def _manifest_of(kinds: Kinds, item: Object, items: Sequence[Object], namespace: str | None) -> Manifest:
-    from knarr.releasing.manifests import Manifest
-
     metadata = {name: value for name, value in (item.get("metadata") or {}).items() if name != "namespace"}
     if not metadata.get("name"):
         raise InputError(f"this {item.kind} has no metadata.name; generateName works only with create")
@@ -138,8 +129,6 @@ def _defined_resource(item: Object, items: Sequence[Object]) -> Resource | None:
 def _change_of(
     client: HttpClient, manifests: Sequence[Manifest], writer: Callable[[HttpClient], Write]
 ) -> ManifestChange:
-    from knarr.releasing.manifests import ManifestChange
-
     class Applied(ManifestChange):
         def write(self, http: HttpClient, manifest: Manifest, *, is_trial: bool, is_dry_run: bool = False) -> Any:
             target = Target(manifest.resource, manifest.ref.namespace, manifest.ref.name)

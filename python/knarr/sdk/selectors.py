@@ -1,7 +1,5 @@
 """Converts the arguments `labels` and `fields` to selector strings. A mistake must never select more than was meant."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

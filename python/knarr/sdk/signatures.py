@@ -1,7 +1,5 @@
 """The types that the overloads of `Client` and `SyncClient` share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Literal, TypedDict, TypeVar
 

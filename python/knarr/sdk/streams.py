@@ -4,8 +4,6 @@ Each can be awaited for the complete result, or iterated for the parts: `await c
 in client.logs("web-0", follow=True)`.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """`SyncClient`: the methods of `Client` without `await`, for scripts and notebooks. It needs no event loop."""
 
-from __future__ import annotations
-
 import builtins
 import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping

@@ -1,20 +1,17 @@
 """`Client.undo`."""
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
 from knarr.sdk.arguments import ENTRY_ID, checked, optional_reference
 from knarr.sdk.history import select_changes
 from knarr.sdk.kinds import ALL, Kinds
-
-if TYPE_CHECKING:
-    from knarr.client.history import Entry
-    from knarr.undo import UndoPlan
-    from knarr.undo.objects import Key
+lazy from knarr.client.history import Entry
+lazy from knarr.undo import UndoFailed, UndoPlan
+lazy from knarr.undo.objects import Key
+lazy from knarr.undo.run import Request, undo
 
 
 def _entry(name: str, value: Any) -> None:
@@ -52,9 +49,6 @@ class Undoing:
         timeout: how many seconds to wait for a deletion to end, or for a volume.
         Raises knarr.undo.UndoFailed if it is refused or cannot go on, and HistoryUnavailable.
         """
-        from knarr.undo import UndoFailed
-        from knarr.undo.run import Request, undo
-
         if target is None and namespace is not None:
             raise InputError("namespace is that of the target, so it needs one")
         request = Request(
@@ -73,8 +67,6 @@ class Undoing:
 
 async def find_object(http: HttpClient, kinds: Kinds, target: Any, namespace: str | None) -> Key:
     """Resolve an object's name, even if its kind was deleted. Raises InputError and ApiError."""
-    from knarr.undo.objects import Key
-
     if namespace == ALL:
         raise InputError("one object is in one namespace: name that instead of '*'")
     found = await select_changes(http, kinds, target, "", namespace, entry="", all=False)

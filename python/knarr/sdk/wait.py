@@ -1,7 +1,5 @@
 """Parses the conditions of `wait`, in the format of `kubectl wait --for`, and builds the messages for timeouts."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The methods of `Client` that create, change and delete objects."""
 
-from __future__ import annotations
-
 import copy
 import logging
 import re

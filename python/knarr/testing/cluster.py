@@ -10,8 +10,6 @@ Everything ends with the process. Its files (the store, certificates, a kubeconf
 process is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -21,7 +19,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr._arguments import wrong_shape
 from knarr.apiserver import ApiServer, Options
@@ -40,11 +38,10 @@ from knarr.load.devices import DEVICES_SHAPE, Devices, is_devices
 from knarr.sdk.client import Client
 from knarr.sdk.sync import SyncClient
 from knarr.testing.wires import InterruptibleAsyncio, InterruptibleBlocking, raise_mistakes
-
-if TYPE_CHECKING:
-    from knarr.load.nodes import HollowNodes
-    from knarr.testing.live_copy import LiveCopy
-    from knarr.testing.operator import RunningOperator, StrictOperator
+lazy from knarr.load.nodes import HollowNodes
+lazy from knarr.operators.declarations import check_operator
+lazy from knarr.testing.live_copy import LiveCopy
+lazy from knarr.testing.operator import RunningOperator, StrictOperator
 
 _HOST: Final = "127.0.0.1"
 _JUMPS_MAX: Final = 50
@@ -93,8 +90,6 @@ class Cluster:
         """A cluster that starts with the objects of a real one, like the copy of `knarr plan`. The real cluster is only
         read. The copy has no webhooks and no values of Secrets, and its new pods become Ready without running anything.
         Raises ApiError, ConfigError, PlanError; so does `start`."""
-        from knarr.testing.live_copy import LiveCopy
-
         copy = LiveCopy(kubeconfig, context)
         cluster = Cluster(controllers=copy.controllers)
         cluster._copy = copy
@@ -197,8 +192,6 @@ class Cluster:
 
         `devices` gives each node devices for ResourceClaims, by driver: a number, as in `{"gpu.example.com": 8}`, or
         the `devices` of a ResourceSlice. Each driver gets a DeviceClass with its name, unless one already exists."""
-        from knarr.load.nodes import HollowNodes
-
         self._running()
         if isinstance(count, bool) or not hasattr(count, "__index__") or count < 0:
             raise wrong_shape("count", "a number of nodes", count)
@@ -225,9 +218,6 @@ class Cluster:
         Raises OperatorError if the operator makes a mistake while it starts. After that, the cluster's clients raise
         the error.
         """
-        from knarr.operators.declarations import check_operator
-        from knarr.testing.operator import RunningOperator, StrictOperator
-
         loop, loaded = self._running()[1], load(controllers)
         check_operator(loaded, watch_namespace)
         for other in list(self._operators):

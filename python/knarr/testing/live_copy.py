@@ -3,8 +3,6 @@
 Unlike the copy that `knarr plan` makes, this copy runs continuously. It also has the kinds that tests may read.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

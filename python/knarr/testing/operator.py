@@ -1,7 +1,5 @@
 """An operator in a `Cluster`. It has exactly its generated roles, and its first mistake fails the test."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import threading

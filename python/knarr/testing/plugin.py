@@ -1,15 +1,13 @@
 """The pytest plugin: the fixture `knarr_cluster`, a Cluster for each module of tests."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Generator, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
-if TYPE_CHECKING:
-    from knarr.testing.cluster import Cluster
+lazy from knarr.testing.cluster import Cluster, running_operators
+lazy from knarr.testing.operator import OperatorError
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -18,9 +16,6 @@ def pytest_runtest_call() -> Generator[None, Any]:
     outcome = yield
     if "knarr.testing.operator" not in sys.modules:
         return
-    from knarr.testing.cluster import running_operators
-    from knarr.testing.operator import OperatorError
-
     error = outcome.excinfo[1] if outcome.excinfo else None
     for operator in running_operators():
         try:
@@ -38,8 +33,6 @@ def pytest_runtest_call() -> Generator[None, Any]:
 def knarr_cluster() -> Iterator[Cluster]:
     """An in-memory control plane with one hollow node, shared by the tests of a module: use a separate namespace for
     each."""
-    from knarr import Cluster
-
     with Cluster() as cluster:
         cluster.add_nodes(1)
         yield cluster

@@ -1,19 +1,15 @@
 """The wires (I/O backends) for a `Cluster`'s clients. They interrupt a waiting call if an operator makes a mistake."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr._core import Completions
 from knarr.client.looping import AsyncioWire
 from knarr.client.wire import Blocking
-
-if TYPE_CHECKING:
-    from knarr.testing.operator import StrictOperator
+lazy from knarr.testing.operator import StrictOperator
 
 _CHECK_SECONDS: Final = 0.25
 

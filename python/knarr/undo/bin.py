@@ -1,7 +1,5 @@
 """Finds a deleted claim's data in the bins of the nodes, and has a master restore it."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterable

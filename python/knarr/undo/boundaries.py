@@ -1,7 +1,5 @@
 """Warns if a plan's entry may cover several commands, or only part of a command. Also guards Helm releases."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from typing import Final

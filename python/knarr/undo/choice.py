@@ -1,7 +1,5 @@
 """Finds the entry of the history that an undo takes back."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Says where the history may lack a part of an entry: hidden changes, gaps, and erased objects. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import Final

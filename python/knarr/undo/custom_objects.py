@@ -5,8 +5,6 @@ that was deleted with the object. The object is then created together with its s
 would treat the object as new, and would repeat finished work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

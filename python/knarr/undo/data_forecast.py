@@ -5,8 +5,6 @@ deleted, is being deleted, or has another volume. If the former data of such a c
 does not start the claim's pods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Computes an entry's net effect on each object, including cascading deletions. Pure."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Reports the files that are deleted with pods: those in an emptyDir or an ephemeral volume. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from knarr.client.protocol import Object

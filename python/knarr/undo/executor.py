@@ -1,8 +1,6 @@
 """Checks the steps of a plan with the server, and carries them out. Each write has the planned uid or revision as its
 precondition."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What the planner knows about the cluster. reading.py fills it in."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ write is still due. A creation needs no second write, because the server keeps t
 master of release 0.5 does not keep them, so with that release a creation needs the second write too.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final

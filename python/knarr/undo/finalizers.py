@@ -4,8 +4,6 @@ Nothing links these objects to the finalized one. But the operator deleted them 
 and the removal of its finalizer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 from typing import Final, NamedTuple
 

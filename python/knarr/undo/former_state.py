@@ -1,7 +1,5 @@
 """The objects as they were before an entry, from their later changes and their live states. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client import resources as kinds

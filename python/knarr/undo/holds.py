@@ -1,7 +1,5 @@
 """Removes the steps of a plan that would be harmful because other steps are missing. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The Jobs and Pods that Helm runs as hooks. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from knarr.client.history import Change, Entry

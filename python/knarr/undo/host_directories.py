@@ -1,7 +1,5 @@
 """After an undo has restarted pods, checks that each pod runs on the node that holds its host directories."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import time

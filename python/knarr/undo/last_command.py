@@ -1,7 +1,5 @@
 """Finds out whether the user's last command has changed nothing, which the history alone cannot tell."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime

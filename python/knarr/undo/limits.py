@@ -10,8 +10,6 @@ object:
 - a step that brings back a binding waits while the bound role allows more than before the entry.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterable, Iterator

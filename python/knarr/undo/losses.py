@@ -4,8 +4,6 @@ A deletion cascades to contents and dependents. An edit can delete too: it may g
 scale down a StatefulSet that deletes its claims, or give a released volume the policy `Delete`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

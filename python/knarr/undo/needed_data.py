@@ -5,8 +5,6 @@ removed the claim's mount from a workload, whatever has happened to the claim si
 operator manages are attributed to the operator's custom object.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Keys that identify objects, and accessors that several modules need."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the obstacles that keep pods from starting, even though an undo has restored their workloads."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads the result of an undo, and lists where it is not what the plan promised."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

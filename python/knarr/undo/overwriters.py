@@ -1,7 +1,5 @@
 """Finds the tools that manage an object, and would overwrite the result of an undo. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from knarr.client.protocol import Object

@@ -1,7 +1,5 @@
 """The plan of an undo: its steps, and its messages for the user."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field, replace
 from itertools import zip_longest

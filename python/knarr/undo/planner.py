@@ -1,7 +1,5 @@
 """Decides the steps of an undo from the facts. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from typing import Final

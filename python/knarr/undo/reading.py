@@ -4,8 +4,6 @@ The order matters while a deletion is under way: live objects are read first, an
 deleted meanwhile shows up in at least one of the two.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from contextlib import suppress

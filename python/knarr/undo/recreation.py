@@ -1,7 +1,5 @@
 """Which deleted objects come back, in which form and in which order. Pure."""
 
-from __future__ import annotations
-
 import copy
 import re
 from collections.abc import Iterable

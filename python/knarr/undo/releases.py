@@ -1,7 +1,5 @@
 """Keeps an undo from leaving a Helm release locked, or with records that contradict each other."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from knarr.client.errors import Forbidden

@@ -1,7 +1,5 @@
 """Finds out whether a new claim holds the data of a deleted claim of the same name. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client import resources as kinds

@@ -7,8 +7,6 @@ a                 b           a           a: it is undone already
 a                 b           c           a conflict, unless the parts of a, b and c can be merged
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple

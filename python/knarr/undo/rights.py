@@ -1,7 +1,5 @@
 """Asks the server what the user may do."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.http import HttpClient

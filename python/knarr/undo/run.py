@@ -1,7 +1,5 @@
 """One undo from beginning to end: finds the entry, plans, asks, waits, writes, and checks the result."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import nullcontext

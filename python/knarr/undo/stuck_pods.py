@@ -4,8 +4,6 @@ While any pod is unready, the StatefulSet controller replaces no pods, even if t
 Source: Kubernetes' documentation of StatefulSets, "Forced rollback".
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ This module adds to the facts of reading.py, in the same order: live objects bef
 and volumes before the bin. Each kind is read with one list, however many objects it has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final, Literal, Unpack

@@ -3,8 +3,6 @@
 Few users may read everything, so a failed read counts only for the steps that it could make harmful.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

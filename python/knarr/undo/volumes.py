@@ -4,8 +4,6 @@ A claim comes back with the name of its former volume. So nothing provisions an 
 until a volume of that name exists: retained, from the bin, or from a backup.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides whether an undo waits for a webhook that does not answer. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

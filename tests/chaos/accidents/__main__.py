@@ -3,8 +3,6 @@
 It needs root, restic, rsync and Helm ($HELM, or tests/programs/get.sh installs it).
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The accidents: the commands of a user that change or delete the application, and when each is possible."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

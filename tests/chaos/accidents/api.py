@@ -1,7 +1,5 @@
 """The tester's own requests. A connection stays open, because a handshake costs more than many reads."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

@@ -1,7 +1,5 @@
 """The application of a sequence: one pod that writes numbered records. Manifests, Helm or an operator deploy it."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path

@@ -5,8 +5,6 @@ it several times. So the tester creates the empty repositories itself, with the 
 Source: restic's design document, "Keys, Encryption and MAC".
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

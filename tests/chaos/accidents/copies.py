@@ -1,7 +1,5 @@
 """Keeps account of where an application's records are: in its volumes, the bin or backups."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple

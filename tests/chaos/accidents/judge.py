@@ -4,8 +4,6 @@ A record is a line "NUMBER WRITER". Each start of the pod is a new writer, so no
 has another one's data exactly if it begins with that one's records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 

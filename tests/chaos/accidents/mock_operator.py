@@ -4,8 +4,6 @@ It gives a new Database a random identity in its status, a Secret with a random 
 finalizer deletes the StatefulSet and the claims.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reads the state of an application from the API and the disks, once the controllers have nothing left to do."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import time

@@ -1,7 +1,5 @@
 """Runs many seeds on one cluster, and adds up their results."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed

@@ -3,8 +3,6 @@
 The seed decides each choice, but not the timing. So a repeated run takes the same steps as long as knarr does the same.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The cluster that all sequences share: two hosts with real containers, each with a disk that can run low."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

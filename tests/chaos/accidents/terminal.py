@@ -1,7 +1,5 @@
 """A user's commands, which the tester can watch, answer and kill while they run."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -2,8 +2,6 @@
 
 None of the seeds needs Helm, which the suite does not install."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

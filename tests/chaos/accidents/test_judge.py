@@ -1,7 +1,5 @@
 """Goal: each rule of the sequences can fail, and accepts what is right. Method: states that are written by hand."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The drill's command: hands seeds to workers, and reports their results. docs/maintainers/drill.md describes it."""
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import json

@@ -3,8 +3,6 @@
 The owner cures the cluster after each accident, and at each `yield` of one that has several parts.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil
@@ -14,15 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING
 
 from tests.chaos.drill import claims
 from tests.chaos.drill.invariants import Violation
-
-if TYPE_CHECKING:
-    from tests.chaos.drill.host import Host
-    from tests.chaos.drill.volumes import Volume
-    from tests.chaos.drill.world import World
+lazy from tests.chaos.drill.host import Host
+lazy from tests.chaos.drill.volumes import Volume
+lazy from tests.chaos.drill.world import World
 
 Accident = Callable[["World", Random], Iterator[None] | None]
 ACCIDENTS: dict[str, tuple[Accident, int]] = {}

@@ -1,7 +1,5 @@
 """What the owner does with a claim: deletes it, backs it up, and brings it back by the hints of `knarr volume`."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping

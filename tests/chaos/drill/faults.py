@@ -1,7 +1,5 @@
 """Faults that knarr once had, or must never have. The drill must fail on a copy of the package that has one of them."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import NamedTuple

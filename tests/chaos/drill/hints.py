@@ -1,7 +1,5 @@
 """Reads a hint as a person would: which steps it offers, in which order, and on what condition."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """One host of the drill: a network namespace, a small disk, a clock, and the ways to reach what runs there."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """What must hold after every step, as functions of what was observed. Nothing here touches a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """What the command tells its workers."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The owner knows the hosts' names, addresses and settings, where the backups are,
 owner does not know the accident.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections import Counter

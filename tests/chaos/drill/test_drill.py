@@ -1,7 +1,5 @@
 """Goal: a short drill passes, and its known faults still fit the code. Method: the drill's command, with one seed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

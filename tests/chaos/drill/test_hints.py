@@ -1,7 +1,5 @@
 """Goal: the drill's owner reads a hint as a person would. Method: hints in the style of knarr's own."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.chaos.drill.hints import advice, complaint, from_help, largest_source, restore_flags

@@ -1,7 +1,5 @@
 """Goal: each invariant of the drill can fail, and passes when it should. Method: made-up observations."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.chaos.drill.invariants import (

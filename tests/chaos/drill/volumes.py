@@ -1,7 +1,5 @@
 """A local volume in a namespace of its own, and the pod that reads and writes it."""
 
-from __future__ import annotations
-
 import http.client
 from dataclasses import dataclass, field
 from pathlib import Path

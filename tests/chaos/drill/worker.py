@@ -3,8 +3,6 @@
 It ends after the first failure. The kernel then ends all that it started, and removes its mounts and networks.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The drill's cluster: its hosts, the commands that run on them, and the record of what it must still hold."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import pty

@@ -4,8 +4,6 @@ Then it makes good releases in a row, beside busy processes, on the last cluster
 It needs root, a C compiler and Docker Compose.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -6,8 +6,6 @@
 No server has a graceful shutdown: each exits at once on SIGTERM.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Twenty common causes of bad releases, some in several forms, and what a user may expect of each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum

@@ -1,7 +1,5 @@
 """Writes a version of the application as Compose files or as manifests, and gives the command that releases it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

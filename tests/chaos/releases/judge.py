@@ -1,7 +1,5 @@
 """Says how the outcome of a release falls short of what was expected. It shares no code with knarr."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Runs many bad releases side by side on one cluster. A copy that a release has left as it was serves the next one."""
 
-from __future__ import annotations
-
 import itertools
 import traceback
 from collections import defaultdict

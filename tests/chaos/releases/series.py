@@ -1,7 +1,5 @@
 """Good releases in a row. The clients never pause, and each release begins as soon as the last command has ended."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Goal: the judge of releases finds each kind of fault. Method: results that differ from a good one in one field."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

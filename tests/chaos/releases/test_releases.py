@@ -1,7 +1,5 @@
 """Goal: a bad release loses no request and no record. Method: the tester, on one host and without Traefik."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A running copy of the application, and one release of it while clients write records."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 Every fourth seed is an everyday change. It needs root, a C compiler and Docker Compose.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

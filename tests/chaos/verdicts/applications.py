@@ -1,7 +1,5 @@
 """The three applications, and their images. Several copies of each run side by side."""
 
-from __future__ import annotations
-
 import subprocess
 import tarfile
 from collections.abc import Mapping

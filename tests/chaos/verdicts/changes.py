@@ -1,7 +1,5 @@
 """Changes or removes any field or object of an application. It knows the form of values, and not what they are for."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The clients of a copy. Each request writes a numbered record through an entrance, at one node after the other."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import socket

@@ -1,7 +1,5 @@
 """Harmless changes that people make every day. Each is made for real, which shows whether it is harmless."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

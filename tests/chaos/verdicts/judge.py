@@ -1,7 +1,5 @@
 """Compares the verdict of a plan with what clients saw when the change was made."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from tests.chaos.verdicts.applications import KNOWN_PORTS, KNOWN_SUBJECTS

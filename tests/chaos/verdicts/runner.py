@@ -1,7 +1,5 @@
 """Runs many seeds on one cluster, and adds up their results."""
 
-from __future__ import annotations
-
 import traceback
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The cluster that all trials share, and the copies of the applications that run on it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import time

@@ -1,7 +1,5 @@
 """Goal: the judge of verdicts can fail, and exempts only what a program has shown. Method: made-up observations."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

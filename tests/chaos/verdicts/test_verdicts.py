@@ -1,8 +1,6 @@
 """Goal: the verdicts of a few plans are true. Method: the tester, on one host and with the application that needs no
 Traefik. Every change is made, whatever its verdict."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

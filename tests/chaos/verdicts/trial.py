@@ -1,7 +1,5 @@
 """One seed: chooses a change, takes the verdict of its plan, and makes it while clients send requests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

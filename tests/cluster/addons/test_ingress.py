@@ -5,8 +5,6 @@ Method: one hollow master, so Traefik does not run, and pebble accepts challenge
 other. tests/manual/ingress has the real proxy.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -5,8 +5,6 @@ Method: one hollow master. The first test uses its own directory. The others dri
 API, one for each imagined master.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

@@ -3,8 +3,6 @@
 DOCKERD_CONFIG is the text of its daemon.json.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import functools

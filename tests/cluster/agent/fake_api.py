@@ -2,8 +2,6 @@
 rules of Kubernetes on which the agent relies: graceful deletion of pods, resourceVersions, uid preconditions, a
 Node's address range."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import json

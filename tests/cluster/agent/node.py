@@ -1,8 +1,6 @@
 """A node for tests: the real agent against a FakeApi, with real containers in its own containerd, or with hollow
 ones."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import contextlib
@@ -26,6 +24,7 @@ from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Runtime
 from knarr.agent.runtime.cri import CriRuntime
 from knarr.client import Connection
+lazy from knarr.agent.server.handlers import StreamResponse
 
 from tests.cluster.agent.dockerd import shared
 from tests.cluster.agent.fake_api import FakeApi
@@ -241,8 +240,6 @@ class TestNode:
         return str(await until(check))
 
     async def logs(self, pod: str, container: str = "c0", **query: str) -> str:
-        from knarr.agent.server.handlers import StreamResponse
-
         assert self.agent is not None
         flat = {k: [v] for k, v in query.items()}
         answer = await self.agent.handlers.handle("GET", f"/containerLogs/default/{pod}/{container}", flat)

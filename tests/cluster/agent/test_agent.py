@@ -1,8 +1,6 @@
 """Goal: pods run as specified in real containers, and survive restarts of agent and containerd. Method: the whole
 agent with a small API server in the same process; the output of containers and the statuses are compared."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

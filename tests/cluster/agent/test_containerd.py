@@ -1,8 +1,6 @@
 """Goal: `knarr.containerd` loads images and runs containers, and a failed load leaves nothing. Method: its example and
 its calls against a containerd of this test."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import io

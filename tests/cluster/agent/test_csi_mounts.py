@@ -1,8 +1,6 @@
 """Goal: a driver's mounts reach the node, and no cleanup deletes files through them. Method: a mount namespace with
 empty host directories, once with private mounts and once with shared ones, as under systemd."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: a running pod can be debugged. Method: `kubectl debug` adds a container that sees another one's processes;
 `kubectl get --raw` reaches a pod and a Service through the API server."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: real containers get their devices, and keep them to themselves through accidents. Method: the whole agent
 with a plugin in the same process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

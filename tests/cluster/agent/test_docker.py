@@ -1,14 +1,14 @@
 """Goal: pods on Docker survive what happens to the agent and to Docker itself, and other people's containers are never
 touched. Method: the whole agent with Docker Engines of this test, which are stopped and started."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from knarr.agent import preflight
+from knarr.agent.daemons.docker import wait_for_engine
 from knarr.agent.errors import AgentError
 from knarr.agent.runtime import SandboxSpec
 from knarr.agent.runtime.docker.engine import Engine
@@ -95,9 +95,6 @@ async def test_a_chained_plugin_runs_after_a_restart_of_the_agent(tmp_path: Path
 
 
 async def test_no_docker_is_one_clear_line(tmp_path: Path) -> None:
-    from knarr.agent import preflight
-    from knarr.agent.daemons.docker import wait_for_engine
-
     endpoint = f"unix://{tmp_path}/docker.sock"
     with pytest.raises(AgentError, match=f"no Docker Engine responds on {endpoint}") as caught:
         await wait_for_engine(endpoint, 0.1)

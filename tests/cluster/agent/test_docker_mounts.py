@@ -1,8 +1,6 @@
 """Goal: on Docker, a pod can mount the host's root, and the node watches the disk that has the images. Method: the
 whole agent with a real Engine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.cluster.agent.node import TestNode

@@ -1,8 +1,6 @@
 """Goal: the folders of a kubelet appear, lead to the agent's own, and disappear again. Method: a mount namespace in
 which /etc, /opt, /run and /var are empty; the machine's own are not touched."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

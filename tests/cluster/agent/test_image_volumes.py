@@ -1,8 +1,6 @@
 """Goal: a pod sees exactly the files of its image volumes, for its whole life, and nothing remains afterwards.
 Method: the whole agent with containerd and with Docker, and a registry on loopback."""
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 from typing import Any

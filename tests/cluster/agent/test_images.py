@@ -3,8 +3,6 @@
 Method: `knarr image` on a cluster with containerd, and on one with Docker; images from a Docker Engine of the tests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -2,8 +2,6 @@
 Method: real mounts. Each scenario runs in a mount namespace with empty host directories, once with private mounts and
 once with shared ones, as under systemd."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

@@ -2,8 +2,6 @@
 gone, and a stopped node is named. Method: three hosts with real containers; the page's examples run as they are
 written."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,8 +1,6 @@
 """Goal: every line of a real container is stored once, and found after its pod is gone. Method: the whole agent with a
 small API server, on each kind of runtime; searches go through the node's handlers."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from unittest.mock import AsyncMock

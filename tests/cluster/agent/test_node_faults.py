@@ -4,11 +4,12 @@ Method: a mount namespace with its own /run, so that `ip netns` behaves like on 
 a network namespace with the chains that Docker creates.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
+
+from knarr.kits.system import netns
+from knarr.network import docker
 
 # `pod` mounts a namespace like a runtime does for a pod
 MACHINE = """
@@ -46,9 +47,6 @@ def test_what_is_stuck_is_freed_and_nothing_else() -> None:
 
 
 def test_docker_lets_pods_through() -> None:
-    from knarr.kits.system import netns
-    from knarr.network import docker
-
     def rules(*command: str) -> str:
         return subprocess.run(["iptables", *command], check=True, capture_output=True, text=True).stdout
 

@@ -1,8 +1,6 @@
 """Goal: a node serves those who ask it directly: clients of a load balancer, Prometheus with its token, an older
 kubectl that streams over SPDY. Method: a page that prints its client's address, asked from outside of the cluster."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 import sys

@@ -1,8 +1,6 @@
 """Goal: knarr's containerd starts afresh after a reboot, and leaves running pods alone after an upgrade. Method: a real
 containerd that is started again with another boot id, or as if the host had systemd."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import AsyncMock

@@ -4,8 +4,6 @@ Method: a registry on loopback serves the local image according to OCI's distrib
 this image, and one uses an image that does not exist there. A second registry has its own CA and wants a login.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

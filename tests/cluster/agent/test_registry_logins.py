@@ -1,8 +1,6 @@
 """Goal: each login reaches its own registry and no other host. Method: a real containerd pulls from servers on loopback
 that ask for a login, record it, and have no images."""
 
-from __future__ import annotations
-
 import base64
 import http.server
 import json

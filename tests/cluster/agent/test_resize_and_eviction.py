@@ -1,8 +1,6 @@
 """Goal: a node changes, measures and evicts real containers. Method: the whole agent against a small API; cgroups and
 disks are the machine's, the thresholds are set so that they are met."""
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import AsyncIterator

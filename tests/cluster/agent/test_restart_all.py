@@ -1,8 +1,6 @@
 """Goal: a restart of a whole pod survives a restart of the agent. Method: real containers; the agent is replaced
 while the init container runs for the second time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.cluster.agent.node import TestNode

@@ -1,8 +1,6 @@
 """One suite for every Runtime. Goal: an implementation fulfils the protocol `knarr.agent.runtime.Runtime`. Method:
 the life cycle of a sandbox and its container, with each call repeated if the protocol says that this is harmless."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator
@@ -24,6 +22,7 @@ from knarr.agent.runtime.cri_commands import CommandFinder
 from knarr.agent.runtime.hollow import HollowRuntime
 
 from deploy.images.build import shared_libraries
+from tests.cluster.agent.node import own_containerd, own_docker
 from tests.support.polling import DEADLINE_SECONDS, until
 
 LABELS = {"knarr.dev/test": "suite"}
@@ -34,8 +33,6 @@ async def runtime(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterat
     if request.param == "hollow":
         yield HollowRuntime("10.1.0.0/24")
         return
-    from tests.cluster.agent.node import own_containerd, own_docker
-
     async with own_containerd(tmp_path) if request.param == "cri" else own_docker(tmp_path) as made:
         yield made
 

@@ -1,8 +1,6 @@
 """Goal: a node follows the programs and drop-ins on its disk, and is Ready only while it can start pods. Method: the
 whole agent with real containers, whose programs are links in a directory of the test."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

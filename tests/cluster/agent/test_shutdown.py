@@ -1,8 +1,6 @@
 """Goal: pods end gracefully when the host shuts down, and come back with their volumes. Method: real containers; in
 place of the boot, mounts and cgroups are removed between two runs of the agent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

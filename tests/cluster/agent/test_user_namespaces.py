@@ -1,8 +1,6 @@
 """Goal: the data directory lets a starting pod's user through, and shows nothing to anyone. Method: other users try
 each path of a directory whose files are all world-readable. tests/manual/user_namespaces runs real pods."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

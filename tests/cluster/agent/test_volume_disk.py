@@ -1,8 +1,6 @@
 """Goal: the bin works on a disk of volumes that is really full, and keeps that disk usable. Method: a small tmpfs as
 the `volumes-dir` of a hollow node."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import itertools

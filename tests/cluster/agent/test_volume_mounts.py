@@ -1,7 +1,5 @@
 """Goal: API volumes are read-only, nest, and come back after a power cut. Method: real containers and real mounts."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

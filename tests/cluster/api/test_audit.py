@@ -1,8 +1,6 @@
 """Goal: the commands of docs/operating/audit.md work, a failing backend shows in `knarr status`, and all masters audit,
 on both stores. Method: hollow clusters."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

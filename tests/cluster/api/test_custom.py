@@ -2,8 +2,6 @@
 collection, quotas, roles and the deletion of namespaces know their objects. A definition that is deleted takes its
 objects with it, and waits for their finalizers. Method: hollow clusters, used with kubectl."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

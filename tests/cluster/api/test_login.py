@@ -2,8 +2,6 @@
 affects nobody else. Method: hollow clusters with the cases of tests/support/login, and with the examples of the
 manual."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

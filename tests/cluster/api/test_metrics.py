@@ -1,8 +1,6 @@
 """Goal: the series of a master and its node follow what the cluster does. Method: one hollow cluster, whose endpoints
 are read as Prometheus reads them. `tests/manual.sh monitoring` uses the real Prometheus."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,8 +1,6 @@
 """Goal: a cluster with a full store restarts, takes hosts and is cleaned up, and its masters agree on the quota.
 Method: hollow hosts with the smallest quota, on the embedded store and on etcd."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

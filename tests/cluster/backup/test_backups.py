@@ -1,8 +1,6 @@
 """Goal: a master makes backups by itself, shows a full disk, and is restored from an encrypted one. Method: a hollow
 master with the examples of the manual, a schedule of seconds, and a small file system for its backups."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 Method: SeaweedFS on loopback, with a data directory whose saved store is a fixed file, and with a hollow master that
 follows the manual."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import shutil

@@ -1,8 +1,6 @@
 """Goal: a snapshot, the backups of volumes and the owner's copy of their password are enough for a new host. Method: a
 hollow master is removed with its manifests and admission files, and restored under another name at its address."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

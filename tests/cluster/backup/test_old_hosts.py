@@ -4,8 +4,6 @@ starts with real containers on a host that the release has used (tests/compatibi
 The host keeps its history for a century, and the bin doubts the clock for an hour, so the recordings do not expire.
 The commands are knarr's own, so that a run with tests/chaos/drill/clock.c preloaded can check this."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 Method: data directories, a snapshot file and an etcd prefix that real builds wrote
 (tests/compatibility/old_stores/write.py) are compared with the lists that those builds returned."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

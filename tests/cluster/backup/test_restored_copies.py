@@ -1,8 +1,6 @@
 """Goal: a restored copy does nothing as its original, and a restore names what it leaves behind. Method: the snapshot
 of a hollow master is restored beside it, on loopback addresses."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Method: replays a sample of random sequences, which `python -m tests.peers.oracl
 Kubernetes. After each step, it waits until the objects are as in the recording.
 """
 
-from __future__ import annotations
-
 from tests.peers.oracle.histories.history import SAMPLE, read
 from tests.peers.oracle.histories.replay import replay
 from tests.support.polling import DEADLINE_SECONDS

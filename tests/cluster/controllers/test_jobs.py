@@ -1,7 +1,5 @@
 """Goal: a Job counts the exit codes of its containers correctly. Method: real containers."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.hosts import HostCluster

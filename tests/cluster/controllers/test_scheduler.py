@@ -3,8 +3,6 @@ others wait. A stock kube-scheduler does the same. Method: knarr's server, whose
 schedulerName alone. TARGET_KUBECONFIG selects another cluster, which must have a node. KUBE_SCHEDULER selects another
 kube-scheduler."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Searches a data directory for a value, also inside the sectors of log segments and the pages of snapshots."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from compression import zstd

@@ -4,8 +4,6 @@ As a program, with a directory and `enable` or `rotate`, it carries out that cha
 kills itself right after the first durable step that no earlier one has taken, so one dies at every step.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

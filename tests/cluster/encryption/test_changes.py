@@ -1,8 +1,6 @@
 """Goal: enabling and rotating lose nothing and leave no old value, whatever dies or is down meanwhile. Method: real
 stores without API servers (members.py), whose files are searched."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

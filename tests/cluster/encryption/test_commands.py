@@ -1,7 +1,5 @@
 """Goal: the commands of docs/operating/encryption.md work, beginning with a data directory of release 0.2."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

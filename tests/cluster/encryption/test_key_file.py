@@ -1,7 +1,5 @@
 """Goal: a key file in Kubernetes' format is obeyed or rejected with its line, and no key is ever lost or shown."""
 
-from __future__ import annotations
-
 import base64
 import stat
 from pathlib import Path

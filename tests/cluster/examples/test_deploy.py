@@ -1,8 +1,6 @@
 """Goal: the scripts in deploy/ name what is missing, and do not touch what they did not create. Method: they run in
 a copy of the folder, with a special PATH. They do not build knarr here."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

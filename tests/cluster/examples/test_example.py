@@ -1,8 +1,6 @@
 """Goal: the example of `sh deploy/up.sh` works, is shown, and can be changed afterwards. Method: the last part of
 the script runs twice against a real cluster, followed by the kubectl commands of a new user."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: the example's image runs however the host's busybox is linked. Method: a small C program stands in for
 busybox, and runs in a chroot of the image's files."""
 
-from __future__ import annotations
-
 import runpy
 import subprocess
 import tarfile

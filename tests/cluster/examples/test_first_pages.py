@@ -1,8 +1,6 @@
 """Goal: the examples that a newcomer copies work. Method: they run on a hollow cluster. `tests/manual.sh tutorial` runs
 the whole tutorial with containers."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Goal: install.sh saves a snapshot of a master before it changes anything, and stops if it cannot. Method: its shell
 functions, with a real master whose program is this checkout's."""
 
-from __future__ import annotations
-
 import json
 import stat
 from pathlib import Path

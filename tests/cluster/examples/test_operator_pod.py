@@ -1,8 +1,6 @@
 """Goal: the manual's operator works in a pod, with its Role, Lease and probes. Method: the page's files and commands.
 There is no registry, so the image has the Dockerfile's script, user and command, and mounts this machine's Python."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,8 +1,6 @@
 """Generated writes by several users, with kills of the server in between. Afterwards, the past at each revision must
 equal a list that was taken then, and the history must name the same users as the audit log."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

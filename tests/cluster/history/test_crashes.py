@@ -1,7 +1,5 @@
 """Goal: the history stays complete and exact when the server is killed. Method: a short run of generated.py."""
 
-from __future__ import annotations
-
 from tests.cluster.history.generated import check_generated_run
 
 

@@ -1,8 +1,6 @@
 """Goal: the history keeps what docs/guides/history.md says, for as long as it says, and never a Secret's value in
 plain text. A full disk fails no write. Method: servers in this process, whose files are searched."""
 
-from __future__ import annotations
-
 import base64
 import os
 import re

@@ -1,8 +1,6 @@
 """Goal: the history outlives the master that recorded it, and erasing and switching off reach all masters. Method:
 hollow masters, which are replaced with the commands."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

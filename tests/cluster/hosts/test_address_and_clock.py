@@ -1,8 +1,6 @@
 """Goal: running hosts recover by themselves from a new address and from a jump of the clock, also without a default
 route. Method: hosts in network namespaces; a preloaded library shifts the clock of knarr's processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import struct

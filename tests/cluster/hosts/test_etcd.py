@@ -1,8 +1,6 @@
 """Goal: a cluster whose data is in an external etcd works like one with the embedded store, and can move between them
 (docs/operating/etcd.md). Method: hollow clusters on a real etcd, used with kubectl."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

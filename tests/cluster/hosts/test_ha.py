@@ -1,7 +1,5 @@
 """Goal: `sh deploy/ha/up.sh` works as described, and `sh deploy/ha/down.sh` removes all of it."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Goal: a master that is stopped first gives up its leadership, and serves until its nodes have left. Method: two
 masters. Connections that renew a Lease stand for nodes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -2,8 +2,6 @@
 cluster's keys, and `knarr up` starts it again. Every mistake results in one clear line and changes nothing. Method:
 hollow nodes with separate loopback addresses, which run the same processes as real ones."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex
@@ -18,7 +16,7 @@ from knarr.cluster.hosts.join_request import request_join
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import create_signing_request, key_hash, make_key
 
-from tests.support.clusters import KNARR, Cluster, Done, cluster, eventually, run
+from tests.support.clusters import KNARR, Cluster, Done, cluster, eventually, free_port, run
 
 ADDRESS = "127.77.0.61"
 
@@ -112,8 +110,6 @@ def test_init_prints_what_joins_a_host(tmp_path: Path, folder: Path) -> None:
 
 
 def master_port() -> int:
-    from tests.support.clusters import free_port
-
     return free_port("127.0.0.1")
 
 

@@ -2,8 +2,6 @@
 leaves nothing behind. Missing packages are named before anything is changed. Method: hosts with real containers in
 separate network namespaces."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

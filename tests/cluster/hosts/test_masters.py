@@ -2,8 +2,6 @@
 without a server. A host that leaves is forgotten. A token for nodes cannot add a master. One surviving master, or a
 snapshot, becomes the cluster again. Method: hollow nodes on separate loopback addresses."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -2,8 +2,6 @@
 An address that the masters cannot reach is reported before a host joins. Method: hollow nodes in network namespaces,
 whose agents connect to masters like real ones; the Lease of a node shows that its agent is connected."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -2,8 +2,6 @@
 default/kubernetes contains only the remaining masters. Method: three hosts in network namespaces with hollow nodes.
 The leader's whole host is killed while a Deployment is scaled up."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

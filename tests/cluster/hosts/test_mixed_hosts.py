@@ -1,8 +1,6 @@
 """Goal: nodes with containerd and nodes with Docker form one cluster, and share its images. Method: one host joins
 another one, and runs an image that was loaded there."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

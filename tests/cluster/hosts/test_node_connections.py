@@ -1,8 +1,6 @@
 """Goal: an agent has two connections to its master, and uses the Lease interval that the master announces.
 Method: a master and a hollow node on loopback; the kernel's list of the agent's sockets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ Method: real kubectl on a hollow cluster with a second and a third node. For a d
 Kubernetes' timeouts are shortened.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -3,8 +3,6 @@ and no volume loses a byte. Until then the host does not serve wrong data, and n
 loopback addresses, each with a file in a volume's directory. The tests of a class share a cluster, and leave it
 healthy."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

@@ -5,8 +5,6 @@ Method: three network namespaces with real containers. `hub` is the master. `hom
 address and its routes in table 52, as with Tailscale. The two reach each other through the hub.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 from knarr.agent.log_store import shipping
 from knarr.apiserver.log_search import victorialogs

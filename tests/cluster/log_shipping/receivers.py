@@ -1,7 +1,5 @@
 """Real receivers of logs on loopback, and nodes that consist of just a store and its shippers."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

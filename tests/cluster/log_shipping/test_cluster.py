@@ -2,8 +2,6 @@
 commands and configurations on a hollow cluster, with loopback instead of their addresses. Its agent ships knarr's own
 logs; the lines of pods come from a store in the test's process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,8 +1,6 @@
 """Goal: every stored line reaches each receiver, whatever fails on the way. Method: a store with its shippers, and the
 real receivers; a scripted one for the responses that those never give."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import random

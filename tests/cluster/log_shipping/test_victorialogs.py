@@ -1,8 +1,6 @@
 """Goal: a search in VictoriaLogs has the result of the same search on the nodes. Method: two stores ship awkward lines
 twice to a real VictoriaLogs, and both sides get the same queries."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,8 +1,6 @@
 """Goal: one namespace cannot fill the kernel's table of tracked connections. Method: a node, pods and remote hosts
 as network namespaces. The agent is told that the table is small. Each UDP datagram to a new port is a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Method: network namespaces with a real kernel, a router in place of each agent, 
 pods' gateways.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

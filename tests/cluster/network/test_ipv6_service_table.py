@@ -1,8 +1,6 @@
 """Goal: the table `ip6 knarr` protects the host's ports, and is repaired and removed like the first. Method: a real
 kernel, in a new network namespace whose processes connect to its own addresses."""
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

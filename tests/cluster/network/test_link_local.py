@@ -1,8 +1,6 @@
 """Goal: a link-local address takes a pod past no rule, and policies hold for IPv6. Method: a node and two pods as
 network namespaces. One pod writes frames, and a socket of the other pod or of the node shows what its kernel takes."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 values that only the API's lenient fields accept, are given to each task beside a good one. A real kernel takes the
 result, in an empty network namespace."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

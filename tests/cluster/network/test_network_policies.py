@@ -2,8 +2,6 @@
 node; after each change of the policies, every client tries to connect. What a policy means for the pods of other
 nodes follows from the same addresses (tests/unit/network/test_policies.py)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

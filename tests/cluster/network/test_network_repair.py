@@ -1,8 +1,6 @@
 """Goal: what other programs change in the kernel is put back, and nothing is written while nothing has changed.
 Method: single rounds of each part, in an empty network namespace. test_pod_network.py shows it with real pods."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

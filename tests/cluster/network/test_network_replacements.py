@@ -1,8 +1,6 @@
 """Goal: the network's parts notice their replacements and their own gaps, and do not fight others.
 Method: single rounds of each part, in an empty network namespace."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

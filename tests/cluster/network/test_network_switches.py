@@ -1,8 +1,6 @@
 """Goal: the parts of the network hand over to replacements, and come back, without cutting off running pods.
 Method: one node with real containers. The plugin ptp stands in for Calico; tests/manual/addons has real programs."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

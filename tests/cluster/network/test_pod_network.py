@@ -6,8 +6,6 @@ knows nothing about pods is between them and the third. A page in a pod on each 
 The cluster begins with IPv4 alone. One test adds IPv6, which the others must not mind.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess
@@ -19,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from knarr.kits.oci import Archive, add_file
 from knarr.kits.system import netns
 
 from tests.support.clusters import eventually, logs, run
@@ -171,7 +170,6 @@ def test_images_are_on_the_nodes_asked_for_until_they_are_removed(
     network: Network, images: Path, tmp_path: Path
 ) -> None:
     """The image that all pods here run was also loaded with `knarr image load`."""
-    from knarr.kits.oci import Archive, add_file
 
     def nodes_with(name: str) -> set[str]:
         return {

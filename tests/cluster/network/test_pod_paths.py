@@ -3,8 +3,6 @@
 Method: two network namespaces, each with a router and a socket in place of the agent. There are no pods.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

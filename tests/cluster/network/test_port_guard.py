@@ -1,8 +1,6 @@
 """Goal: an IPv4 pod can send only IPv4 and ARP, and only from its own addresses, so that nothing evades the policies.
 Method: frames are written to a port of a bridge in an empty network namespace, and read at another port."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Callable, Iterator

@@ -1,8 +1,6 @@
 """Goal: a release loses no request, although its server starts slowly, has no probe, and exits at once on SIGTERM.
 Method: one node with real containers. A client keeps each DNS answer for five seconds, as the TTL allows."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

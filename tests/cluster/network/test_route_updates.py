@@ -1,8 +1,6 @@
 """Goal: routes that only ever get differences equal those of a fresh start, and all are read only when something else
 has changed them. Method: a real kernel, in an empty network namespace; iproute2 shows what it has."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import suppress

@@ -2,8 +2,6 @@
 namespaces on a bridge, with a web server in each pod. The table is loaded in the node's namespace, and requests come
 from a pod, from the node, and from outside."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket
@@ -28,6 +26,7 @@ from knarr.network.policy.port_guard import PortGuardTable, port_elements
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 
 from tests.support.polling import eventually
+from tests.unit.network.kernel_model import merge_elements
 
 CLONE_NEWNET = 0x40000000
 NODE, PODS, OUTSIDE = "kt-node", ("kt-pod1", "kt-pod2"), "kt-out"
@@ -339,8 +338,6 @@ def test_the_rule_of_a_host_port_does_not_get_a_port_that_the_host_owns(in_node:
 
 
 def test_a_change_to_one_of_a_thousand_services_touches_only_its_elements(in_node: Callable[..., Any]) -> None:
-    from tests.unit.network.kernel_model import merge_elements
-
     def thousand(ports: int) -> Any:
         parts = []
         for n in range(1000):

@@ -4,8 +4,6 @@ Method: a node and its neighbour, as two network namespaces with two links betwe
 packet with a chosen source address, and the counter of the node's tunnel shows whether it was taken.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,8 +1,6 @@
 """Goal: virtual addresses lead only to their owners, and survive a lost host and a lost API. Method: three masters with
 real containers, IPv6 and a client, each in a network namespace. A benchmark measures the times."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 Method: a hollow master and a node; the tests run in order. `sh tests/manual.sh keys` has several masters, faults and
 real containers."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,9 +1,8 @@
 """Goal: certificates, keys and kubeconfigs have the right names and modes, are renewed, and no key or token is ever
 logged."""
 
-from __future__ import annotations
-
 import base64
+import dataclasses
 import datetime
 import re
 import stat
@@ -13,6 +12,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates
@@ -20,7 +20,7 @@ from knarr.cluster.pki.prepare import certificates_current, prepare
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto import certificates
 
-from tests.support.clusters import Cluster, cluster, run
+from tests.support.clusters import KNARR, Cluster, cluster, run
 
 ADDRESS = "127.77.0.43"
 
@@ -77,8 +77,6 @@ def test_another_name_makes_another_leaf_of_the_same_authority(made: Cluster) ->
 
 
 def start(made: Cluster) -> tuple[str | Path, ...]:
-    from tests.support.clusters import KNARR
-
     return (KNARR, "up", "--detach", "--data-dir", made.data_dir)
 
 
@@ -150,8 +148,6 @@ def test_a_stale_leaf_is_renewed_at_start(config: Config) -> None:
         .not_valid_after(now + datetime.timedelta(days=65))
         .sign(authority_key, hashes.SHA256())
     )
-    from cryptography.hazmat.primitives.serialization import Encoding
-
     leaf(config).write_bytes(stale.public_bytes(Encoding.PEM))
     others = {name: leaf(config, name).read_bytes() for name in ("admin", "agent", "kubelet")}
     assert not certificates_current(config)
@@ -216,8 +212,6 @@ def test_what_can_be_made_again_is(config: Config, name: str, how: str) -> None:
 
 
 def test_another_address_makes_other_kubeconfigs(config: Config) -> None:
-    import dataclasses
-
     before = (config.paths.pki / "ca.crt").read_bytes()
     moved = dataclasses.replace(config, node_ip="192.0.2.2")
     assert not certificates_current(moved)

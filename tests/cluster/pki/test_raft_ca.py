@@ -1,8 +1,6 @@
 """Goal: the Raft CA and the cluster's CA give no rights at each other's ports, and a server ends the migration by
 itself. Method: a hollow cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

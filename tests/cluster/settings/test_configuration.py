@@ -1,8 +1,6 @@
 """Goal: the settings of a file are obeyed, and the cluster's reach joining hosts and snapshots. Method: a hollow master
 and a hollow node that get no flag but --config."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

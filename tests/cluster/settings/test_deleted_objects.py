@@ -1,8 +1,6 @@
 """Goal: what knarr needs in the API comes back when it is deleted, and `status` speaks up while a deleted claim can
 still be saved. Method: one hollow master, on which the tests delete as a careless owner would."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

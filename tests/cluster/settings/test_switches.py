@@ -1,8 +1,6 @@
 """Goal: `disable` holds for the whole cluster, built-in parts leave room for their replacements, and a cloud gets the
 Node and the tokens that it needs. Method: hollow hosts on loopback addresses."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

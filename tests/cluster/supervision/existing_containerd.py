@@ -8,8 +8,6 @@ usage: existing_containerd.py start DIR          starts it; prints its endpoint
 It needs root.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

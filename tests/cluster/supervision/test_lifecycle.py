@@ -1,8 +1,6 @@
 """Goal: `knarr up`, `down` and `status` work as documented: flags, output, signals, and saved settings. Method: the
 hollow runtime, which starts the same processes without containers (test_lifecycle_hosts.py has real ones)."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

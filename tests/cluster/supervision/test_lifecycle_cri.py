@@ -3,8 +3,6 @@ separate containerd with its own CNI network contains an unrelated sandbox, and 
 left behind. The latter is removed at the start, and the node's own ones at `down`. The unrelated one and the
 containerd keep running."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys
@@ -13,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from knarr.agent.daemons.containerd import import_images
 from knarr.cluster.process import Process
 
 from tests.cluster.supervision.test_lifecycle_hosts import PODS
@@ -59,8 +58,6 @@ def somebody(tmp_path: Path) -> Iterator[tuple[Somebody, str]]:
 
 
 def test_only_our_own_sandboxes_are_touched(somebody: tuple[Somebody, str], tmp_path: Path, images: Path) -> None:
-    from knarr.agent.daemons.containerd import import_images
-
     there, address = somebody
     made = HostCluster(tmp_path / "data", address, 6443, "cri", ("--cri", there.endpoint), namespace=there.namespace)
     import_images(there.endpoint, images)

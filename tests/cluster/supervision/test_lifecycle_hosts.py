@@ -3,14 +3,13 @@ containers keep running, and no data is lost. `down` stops the pods and keeps th
 nothing. Method: real containers in separate network namespaces. Containers are identified by their id and pid in
 containerd, so a restart would be noticed."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from knarr.agent.daemons.containerd import import_images
 from knarr.cluster.process import Process
 
 from tests.support.clusters import KNARR, Cluster, eventually, logs, run
@@ -60,8 +59,6 @@ ROLES = ("supervisor", "server", "controllers", "agent", "containerd")
 
 
 def start(made: HostCluster, images: Path) -> None:
-    from knarr.agent.daemons.containerd import import_images
-
     done = made.up()
     assert done.code == 0, done.err + logs(made)
     import_images(f"unix://{made.socket}", images)

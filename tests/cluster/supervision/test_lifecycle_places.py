@@ -3,8 +3,6 @@ before anything is created, whether the first one is running, was killed or has 
 node can be stopped even if its namespace is gone. Method: clusters with real containers in separate network
 namespaces, and commands in the current one."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

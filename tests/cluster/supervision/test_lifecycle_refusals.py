@@ -2,8 +2,6 @@
 code 1, and leaves nothing behind. Method: `knarr up --detach`, because even a refusal by one of the roles must reach
 the terminal."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -14,6 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from knarr.cluster.config import load
+from knarr.cluster.refusal import Refusal
 
 from tests.support.clusters import AS_NOBODY, KNARR, Cluster, Done, cluster, eventually, free_port, run
 
@@ -181,8 +181,6 @@ def test_a_data_dir_with_something_else_in_it(tmp_path: Path) -> None:
 
 def test_a_data_dir_that_this_user_cannot_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """In this process, because another user may not be able to read the interpreter."""
-    from knarr.cluster.config import load
-    from knarr.cluster.refusal import Refusal
 
     def denied(_: Path) -> bytes:
         raise PermissionError(13, "Permission denied")

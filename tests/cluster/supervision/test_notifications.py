@@ -1,8 +1,6 @@
 """Goal: a running cluster reports its faults by itself, and keeps the URLs secret. Method: hollow hosts, and receivers
 on loopback."""
 
-from __future__ import annotations
-
 import os
 import signal
 from concurrent.futures import ThreadPoolExecutor

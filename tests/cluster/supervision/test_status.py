@@ -1,8 +1,6 @@
 """Goal: on every host, `knarr status` fails while a master is down, and names what is wrong with the host itself.
 Method: three masters and a node, all hollow, on separate loopback addresses."""
 
-from __future__ import annotations
-
 from tests.cluster.hosts.test_masters import Group, voters
 from tests.cluster.hosts.test_masters import group as group
 from tests.support.clusters import KNARR, Done, eventually, run

@@ -1,8 +1,6 @@
 """Goal: a node works in an unprivileged system container, where root has every capability but none over the host.
 Method: a user namespace with 65,536 ids, and mount and network namespaces that it owns."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

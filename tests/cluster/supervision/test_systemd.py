@@ -1,8 +1,6 @@
 """Goal: `up --detach` and `down` control the unit, and only a shutdown stops pods. Method: a hollow cluster with its
 own /run, processes and network, where a script stands in for systemctl. `tests/manual.sh vm` has the real systemd."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

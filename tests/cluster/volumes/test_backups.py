@@ -2,8 +2,6 @@
 a clear error and loses nothing. Method: `knarr volume` on one host with real containers and the system's restic; plain
 restic reads the repositories too."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,8 +1,6 @@
 """Goal: after a restore, a claim does not start empty on one node while another has its earlier data. Method: two hosts
 with real containers. The second joins after the snapshot, and keeps running through the restore."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Goal: a claim's interval starts real backups, and its owner learns when it is lengthened. Method: a hollow master
 with a yearly schedule. Instead of waiting, the test makes the record of the last backup older."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from pathlib import Path

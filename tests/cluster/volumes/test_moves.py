@@ -1,8 +1,6 @@
 """Goal: a move takes every write to the other node, whichever process dies meanwhile, and a lost node's volume is
 restored on another. Method: two hosts with real containers, and a pod that counts into its volumes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

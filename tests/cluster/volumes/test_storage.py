@@ -1,8 +1,6 @@
 """Goal: data in a claimed volume survives the pod, and is deleted with the claim. Method: kubectl and real
 containers with the default class; the folder on the node is checked."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.hosts import HostCluster

@@ -4,8 +4,6 @@ Method: two hosts with real containers. CoreDNS is a pod. kube-proxy and flannel
 network namespace. The test itself configures the plugin bridge, to which flannel's CNI plugin would delegate.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,8 +1,6 @@
 """Goal: MetalLB and a cloud controller work beside the built-in load balancer and in its place, and switching parts off
 loses no data. Method: the real programs and containers. Start it with `sh tests/manual.sh addons`."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -4,8 +4,6 @@ Method: three masters with real containers, each in a network namespace, and a r
 with a number and a time, and serves them. The host is lost as in a power cut: its link goes down and its processes die.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -2,8 +2,6 @@
 pods still running. Method: hollow masters and a node with real containers, each in a network namespace. The masters'
 processes are killed and their directories deleted."""
 
-from __future__ import annotations
-
 import io
 import os
 import shutil

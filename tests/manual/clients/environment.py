@@ -1,7 +1,5 @@
 """Where the programs run: a cluster on one host, a spare host, and this process on the network between them."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

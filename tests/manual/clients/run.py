@@ -1,8 +1,6 @@
 """Runs the trials against a new cluster, and prints a table of the results. `tests/manual.sh clients` starts this in a
 network namespace of its own."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

@@ -5,8 +5,6 @@ usage: python -m tests.manual.clients.stock_node DIRECTORY ADDRESS KUBELET
 DIRECTORY has the files bootstrap.conf and ca.crt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

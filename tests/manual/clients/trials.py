@@ -1,7 +1,5 @@
 """What is tried with each program. A trial returns the program's version, and its docstring goes into the manual."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

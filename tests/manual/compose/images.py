@@ -1,7 +1,5 @@
 """The images of the projects, made of this machine's programs: `busybox`, `postgres` and `python`."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

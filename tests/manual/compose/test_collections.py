@@ -1,8 +1,6 @@
 """Goal: other people's Compose files convert, and Kubernetes accepts the result. Method: each project below
 COMPOSE_FILES is converted, and its objects are sent to a real kube-apiserver as a dry run."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

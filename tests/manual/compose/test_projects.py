@@ -7,8 +7,6 @@ Compose command is $COMPOSE. `once` says that its first result counts. After its
 updated, and the steps marked `lasting` must hold after both.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import ExitStack, suppress

@@ -1,7 +1,5 @@
 """Sums up a JSON report of coverage.py by package, as a table in Markdown. `sh tests/manual.sh coverage` runs this."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import Counter, defaultdict

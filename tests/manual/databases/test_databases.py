@@ -4,8 +4,6 @@ on a node, under constant writes. Each round backs them up to the master, restor
 
 ROUNDS sets the number of backups. SEED repeats a run's choice of victims and delays."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -2,8 +2,6 @@
 recovery and moves between the stores. Method: hollow masters, used with the commands. Run by `tests/manual.sh
 encryption`."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

@@ -1,7 +1,5 @@
 """The applications of the scenarios, and what their users see."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.cluster.diagnosis.manifests import container, deployment, service

@@ -1,7 +1,5 @@
 """Faults of the disks of volumes and backups. Each gets a cluster of its own, with real containers."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

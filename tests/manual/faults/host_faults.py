@@ -1,7 +1,5 @@
 """Faults and healthy states of whole hosts. Each gets a cluster of its own."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

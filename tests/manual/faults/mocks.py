@@ -1,7 +1,5 @@
 """The servers outside of a cluster: the receiver of its notifications, and its upstream DNS server."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import threading

@@ -1,7 +1,5 @@
 """Faults of the network. Each gets a cluster of its own, with real containers."""
 
-from __future__ import annotations
-
 from knarr.network import route_probe
 
 from tests.cluster.diagnosis.manifests import container, deployment, item

@@ -1,7 +1,5 @@
 """A small cluster on a network of its own, with the mocks around it, and a record of its verdicts."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -5,8 +5,6 @@ Method: real faults on hosts in network namespaces. The scenarios mostly wait, s
 threads. A test only waits for its scenario. With -s, it prints the times.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor

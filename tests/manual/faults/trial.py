@@ -3,8 +3,6 @@
 A broken rule is noted in `problems`, and the scenario goes on, so that one long run shows all of them.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

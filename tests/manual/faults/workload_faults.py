@@ -1,7 +1,5 @@
 """Faults and healthy states of applications. They share a cluster of one host, and each has a namespace there."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from typing import Any

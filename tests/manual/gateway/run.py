@@ -6,8 +6,6 @@ usage: python -m tests.manual.gateway.run [FLAG OF THE SUITE ...]
 Method: one host with real containers, `knarr ingress enable` without options, and the unchanged suite.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -7,8 +7,6 @@ $HELM, or is built once from its Go module (tests/programs/helm.sh). The build t
 without. Prints the duration of each step; an assertion fails where Helm or the objects are not as expected.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,8 +1,6 @@
 """Goal: the history stays exact over many writes and kills, and works on etcd. Method: those of tests/cluster/history.
 Run by `tests/manual.sh history`. SEED chooses the writes, and WRITES their number."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The test's command: runs the steps in namespaces of their own, and removes what they leave behind."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

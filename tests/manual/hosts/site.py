@@ -1,7 +1,5 @@
 """The cluster under test, as the steps observe it. A check that fails raises AssertionError."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """The steps of the test, in their order. The first one that fails ends it."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -4,8 +4,6 @@ Method: one master with real containers. The Services have no endpoints, so a ro
 a redirect, and any other gives 404. The tests build on each other.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

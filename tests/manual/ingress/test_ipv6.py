@@ -4,8 +4,6 @@ Method: one master with real containers and Traefik. The client and pebble are o
 only an IPv6 address.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -5,8 +5,6 @@ Method: one host with a real Traefik. The application runs in this process, behi
 long requests run at the same time. The tests build on each other.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

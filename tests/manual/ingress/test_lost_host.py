@@ -4,8 +4,6 @@ Method: three masters with real containers, Traefik and a virtual address. pebbl
 and clients verify the certificates against pebble's CA. The tests build on each other.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

@@ -1,8 +1,6 @@
 """Goal: on several masters and both stores, a rotation waits for every host, survives kill -9 in every stage, and ends
 the access of a removed master. Method: hollow hosts on loopback addresses. Start it with `sh tests/manual.sh keys`."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

@@ -2,8 +2,6 @@
 sends requests through `kubectl proxy`, which reads the CA once like every program built on client-go.
 Start it with `sh tests/manual.sh keys`."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

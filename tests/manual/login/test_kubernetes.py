@@ -1,7 +1,5 @@
 """Goal: the expected results in cases.py and admission_cases.py are Kubernetes'. Method: a real kube-apiserver."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

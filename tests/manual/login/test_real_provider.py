@@ -1,8 +1,6 @@
 """Goal: a user logs in at a real provider and works with kubectl, on every master and both stores, also after the
 provider has changed its key. Method: npm's oidc-provider, and the authorization code flow as a browser does it."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

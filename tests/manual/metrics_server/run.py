@@ -7,8 +7,6 @@ Method: three masters with real containers, and metrics-server's own manifests. 
 its own certificate for aggregated servers. Prints each step; an assertion fails where the cluster is not as expected.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import re

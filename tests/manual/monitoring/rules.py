@@ -5,8 +5,6 @@ usage: python -m tests.manual.monitoring.rules PROMTOOL
 Method: `promtool test rules` with an hour of healthy series, of which each case replaces some.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -7,8 +7,6 @@ Method: three masters with real containers, and the unchanged manifests; the pro
 image. Prints each step; an assertion fails where the cluster is not as expected.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

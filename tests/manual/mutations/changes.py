@@ -1,7 +1,5 @@
 """Lists the small changes that can be made to the functions of a Python file."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

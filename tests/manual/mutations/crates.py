@@ -3,8 +3,6 @@
 usage: sh tests/manual.sh mutants [--seed N] [--count N] [CRATE ...]
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -4,8 +4,6 @@ The directory RECORD gets each passed test's duration, and the lines that it rea
 MUTATED_FILE is imported from the text in MUTATED_SOURCE instead.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time
@@ -13,6 +11,7 @@ from importlib.machinery import SourceFileLoader
 from pathlib import Path
 
 import pytest
+lazy import coverage
 
 
 def _import_mutation(path: str, source: bytes) -> None:
@@ -30,8 +29,6 @@ if "MUTATED_FILE" in os.environ:
 
 class Recorder:
     def __init__(self, directory: Path, files: list[str]) -> None:
-        import coverage  # only this command installs it
-
         self.name = directory / str(os.getpid())
         self.coverage = coverage.Coverage(f"{self.name}.coverage", config_file=False, include=files)
         self.coverage.set_option("run:core", "ctrace")  # the other cores record a line only once

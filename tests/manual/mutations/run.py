@@ -3,8 +3,6 @@
 usage: sh tests/manual.sh mutations [--seed N] [--count N] [--tests PATH] [FILE or DIRECTORY ...]
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os
@@ -16,6 +14,8 @@ import tempfile
 from collections import Counter, defaultdict
 from contextlib import suppress
 from pathlib import Path
+
+lazy import coverage
 
 from tests.manual.mutations.changes import Mutation, mutations
 
@@ -43,8 +43,6 @@ class Reach:
     """Which tests reach which line. Finding out runs all of them once. One that fails anyway catches nothing."""
 
     def __init__(self, files: set[Path], tests: list[str], directory: Path) -> None:
-        import coverage  # only this command installs it
-
         paths = {str(file.resolve()): file for file in files}
         record = {"RECORD": str(directory), "RECORD_FILES": os.pathsep.join(paths)}
         subprocess.run([*PYTEST, *SEEDED, *tests], env=os.environ | record, check=False)

@@ -1,7 +1,5 @@
 """Images of the operators, made from busybox and the programs on this machine, so that no registry is needed."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import platform

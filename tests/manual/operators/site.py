@@ -1,7 +1,5 @@
 """A cluster with real containers and one operator, and the accidents and cures that all operators' tests share."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

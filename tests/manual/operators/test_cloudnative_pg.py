@@ -1,8 +1,6 @@
 """Goal: CloudNativePG runs PostgreSQL on knarr, and an undo brings a deleted database back with each committed row and
 the same primary. Method: before each deletion the replica misses 500 rows, so that its promotion would lose them."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass

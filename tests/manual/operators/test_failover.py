@@ -2,8 +2,6 @@
 Method: its manifest runs on three masters. A writer on each host, also a cut-off one, records acknowledgements.
 ROUNDS sets the number of faults. With -s, the test prints the pauses that the guide gives."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import os

@@ -2,8 +2,6 @@
 has pruned, with the files of a claim. Method: the test plays source-controller. It serves each revision as an archive,
 and names that in the status of a GitRepository."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import itertools

@@ -1,8 +1,6 @@
 """Goal: the Prometheus operator runs a Prometheus that scrapes knarr, and an undo brings a deleted one back with its
 samples. Method: the operator's bundle. The claim is set to go with its StatefulSet, so each deletion takes the data."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import time

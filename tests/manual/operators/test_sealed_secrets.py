@@ -1,8 +1,6 @@
 """Goal: sealed-secrets unseals on knarr, and an undo brings back the Secret and the key, without which no sealed file
 can be read again. Method: its chart and kubeseal. The controller makes a new key if it starts without one."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

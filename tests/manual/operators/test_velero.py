@@ -1,8 +1,6 @@
 """Goal: Velero backs up and restores the files of a claim on knarr. After an undo, its backups still restore the files,
 and no finished Restore runs again. Method: `velero install` with the node agent, and SeaweedFS as the bucket."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from pathlib import Path

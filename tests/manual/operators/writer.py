@@ -1,7 +1,5 @@
 """A client of PostgreSQL that inserts rows without end, and records which of them were acknowledged."""
 
-from __future__ import annotations
-
 import select
 import subprocess
 import threading

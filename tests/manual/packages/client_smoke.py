@@ -2,8 +2,6 @@
 a `Cluster` through the SDK and the installed command. The workflow runs this on macOS, and the suite with Linux hidden.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import importlib

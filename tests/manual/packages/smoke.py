@@ -1,8 +1,6 @@
 """Goal: the knarr that is installed for this Python is complete and works. Method: import every module, start the
 pause program, and roll out a Deployment on a hollow cluster with the installed command."""
 
-from __future__ import annotations
-
 import importlib.util
 import pkgutil
 import platform

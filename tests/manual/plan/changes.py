@@ -1,7 +1,5 @@
 """Generates a case from a seed: a cluster, and one command that changes it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Generates small clusters from a seed. They are often almost full, so that changes meet limits."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any

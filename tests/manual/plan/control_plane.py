@@ -1,7 +1,5 @@
 """Starts etcd, kube-apiserver, kube-controller-manager and kube-scheduler, with short timers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Counts what a change does on Kubernetes, by the definitions in docs/reference/plan.md. It uses no code of `plan`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

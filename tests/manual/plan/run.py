@@ -14,8 +14,6 @@ differs is repeated on Kubernetes. It counts as decided by chance only if a run 
 same nodes ends exactly as the first plan said.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

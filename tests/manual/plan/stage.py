@@ -1,7 +1,5 @@
 """Plays one case at a time on a control plane: builds the cluster, makes the change, and removes everything."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

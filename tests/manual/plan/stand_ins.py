@@ -1,7 +1,5 @@
 """Stands in for the kubelets, and for the provisioner of zonal disks."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable

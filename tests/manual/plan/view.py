@@ -1,7 +1,5 @@
 """The objects of a cluster, kept current by watches, and what their fields mean."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from knarr.client.http import HttpClient

@@ -1,7 +1,5 @@
 """The soak's command: runs the worker in namespaces of its own, and removes what it leaves behind."""
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import json

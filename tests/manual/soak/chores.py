@@ -1,7 +1,5 @@
 """Everyday work: the workloads that stay for many rounds, and what each round does beside them."""
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """kubectl and knarr's own commands on a slow link. They must get every byte, and must end if the link breaks."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Clients that leave at a random step of a stream's set-up, with or without saying so."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import time

@@ -3,8 +3,6 @@
 This runs in the worker's namespaces, so /proc shows no process of another cluster, and only its earlier mounts.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

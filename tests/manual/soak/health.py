@@ -1,7 +1,5 @@
 """What must hold all the time: nodes are Ready, containers run on, and no part of knarr ends."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What the soak's command tells its worker."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The soak's cluster, as its work uses it. A step that fails or hangs raises AssertionError."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A slow link between a client and the server, which may also break."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,7 +1,5 @@
 """Runs the soak in namespaces of its own. When it ends, the kernel ends all that it started."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

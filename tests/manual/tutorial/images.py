@@ -1,7 +1,5 @@
 """Images with the real programs, under the names that the tutorial would pull from Docker Hub."""
 
-from __future__ import annotations
-
 import os
 import tarfile
 from pathlib import Path

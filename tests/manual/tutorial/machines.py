@@ -1,7 +1,5 @@
 """Machines on which commands run as a user types them: each has its own network, processes, /etc and /var/lib."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 print what the page shows. Only the installation, the subnet, the join token and the ACME server are replaced.
 -s prints the session."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Checks that new kinds and fields wait for the end of an upgrade, and that a pod which uses one waits for its node."""
 
-from __future__ import annotations
-
 from knarr.api import all_kinds
 
 from tests.manual.upgrade.machines import WAIT_SECONDS, Machine

@@ -1,7 +1,5 @@
 """A host that runs either of two builds of knarr, in its own network namespace."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -7,8 +7,6 @@ the way, masters crash, go back, join and leave. Start it with `sh tests/manual.
 usage: python -m tests.manual.upgrade.run RELEASE OLD_KNARR IMAGES
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import shutil

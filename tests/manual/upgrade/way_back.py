@@ -1,7 +1,5 @@
 """Upgrades all hosts, uses them, and goes back to the last release, which has the same feature level."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The load during an upgrade: clients that create ConfigMaps and record what was acknowledged."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import json

@@ -1,8 +1,6 @@
 """Starts a cluster with one real node in namespaces of its own, and runs the tests against it. See tests/manual.sh
 why."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -7,8 +7,6 @@ what the tests use: busybox serves the pages of nginx, Debian provides dig and c
 Names and tags: test/utils/image/manifest.go of Kubernetes.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -5,8 +5,6 @@ Prints each failure with its reason, and exits with 1 if there is one. Serial te
 output directory gets the suite's reports, the cluster's logs, passed.txt and failed.txt.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -3,8 +3,6 @@
 Both use the node of tests/peers/kubelet. See `sh tests/manual.sh devices`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Cases with ambiguous IP addresses and ranges, and with the names of Services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.peers.differential.objects import Object, change, deployment, service, simple

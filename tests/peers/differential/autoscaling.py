@@ -1,7 +1,5 @@
 """Objects, good and bad, of HorizontalPodAutoscaler in both its versions. The table of `cases` goes on here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Valid and invalid Jobs and CronJobs, which extend the table in `cases`. A Job's status has its own rules, so there
 are cases for it too."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

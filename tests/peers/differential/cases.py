@@ -4,8 +4,6 @@ Each case is (kind, name of the case, object). `pod(...)` and similar functions 
 makes it invalid in one place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Valid and invalid ClusterTrustBundles and PodCertificateRequests, which extend the table in `cases`. What depends on
 the clock or on a signature is in tests/api/test_pod_certificates.py."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Valid and invalid PriorityClasses and ControllerRevisions, which extend the table in `cases`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -5,8 +5,6 @@ Each kind has a valid object, and changes that result in another valid one, or m
 separates the parts of a path.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

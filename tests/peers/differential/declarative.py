@@ -1,7 +1,5 @@
 """Cases for metadata, and for the rules that Kubernetes generates from the tags of its types."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.peers.differential.objects import DELETE, Object, change, deployment, simple

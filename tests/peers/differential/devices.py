@@ -1,8 +1,6 @@
 """Taints, counters, shared capacity and allocations in the kinds of resource.k8s.io, which extend the table in
 `cases`. Every taint has a time, because the server would add its own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -6,8 +6,6 @@
 kubectl needs no cluster for this. knarr may accept a text that kubectl rejects, if it is valid JSON or YAML 1.2.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import random

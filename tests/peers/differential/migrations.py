@@ -1,7 +1,5 @@
 """Valid and invalid StorageVersionMigrations, with their updates and statuses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Valid objects that the cases start from, and the function that changes them."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -3,8 +3,6 @@
 
 # ruff: noqa: E501 (a table: one case a line)
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -7,8 +7,6 @@ FILE is rust/knarr-kinds/testdata/verdicts.json. The server needs no controllers
 `default` and its ServiceAccount if they are missing.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import ssl

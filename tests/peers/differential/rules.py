@@ -1,8 +1,6 @@
 """Objects for the rules that the other tables do not meet: of claims and classes of devices, of volumes' sources, of
 nodes that are selected, and of what a status may say. The tables of `cases` go on here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Valid and invalid volumes, claims and storage classes, which extend the table in `cases`."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Cases for restart rules, rolling updates, scaling to zero, suspended Jobs, and the quotas that limit them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.peers.differential.objects import Object, change, deployment, pod, simple

@@ -1,7 +1,5 @@
 """Finds the differences between what kubelet and knarr did."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import lzma

@@ -3,8 +3,6 @@
 usage: python -m tests.peers.kubelet.drive SIDE DIRECTORY NAME...
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The differences from kubelet that knarr keeps on purpose, each with its reason. Any other difference is a failure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from fnmatch import fnmatchcase

@@ -4,8 +4,6 @@ It runs in namespaces of its own, where both sides have the same paths, addresse
 process of these namespaces ends, the kernel removes everything but the cgroups.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import multiprocessing
@@ -14,6 +12,7 @@ import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
+lazy import logging
 
 from knarr import agent
 from knarr.agent.config import instance_id
@@ -110,8 +109,6 @@ def _images() -> Path:
 
 
 def _run_agent(endpoint: str, log: Path) -> None:
-    import logging
-
     logging.basicConfig(filename=log, filemode="w", level=logging.INFO, format="%(asctime)s %(name)s %(message)s")
     config = agent.AgentConfig(
         kubeconfig=KUBECONFIG,

@@ -3,8 +3,6 @@
 Values that differ between two runs of the same program, such as ids, times and addresses, are replaced by constants.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Runs the cases on a kubelet and on knarr's agent, and prints their differences. See tests/manual.sh kubelet."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import lzma

@@ -3,8 +3,6 @@
 A case is a list of objects and one pod that needs a node. Objects contain only what matters to a scheduler.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

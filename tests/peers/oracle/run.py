@@ -7,8 +7,6 @@ Needs no root. Prints what differs and exits with 1 where something does. Genera
 left out (same.py). scenarios.py lists the changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

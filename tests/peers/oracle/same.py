@@ -1,7 +1,5 @@
 """What is left in a namespace, as text that two clusters can share."""
 
-from __future__ import annotations
-
 import difflib
 import json
 import re

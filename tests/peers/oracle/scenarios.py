@@ -1,8 +1,6 @@
 """What is done to both clusters. Each scenario is a coroutine over an empty namespace; a comment says what it is about
 where its name does not."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping

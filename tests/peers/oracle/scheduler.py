@@ -8,8 +8,6 @@ rust/knarr-scheduler/testdata/decisions.json was made with --out; each run of th
 kube-scheduler logs the score of every feasible node. Where no node fits, its message is compared.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

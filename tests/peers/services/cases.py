@@ -1,7 +1,5 @@
 """The Services of the comparison, with their EndpointSlices: written ones, and generated ones from a fixed seed."""
 
-from __future__ import annotations
-
 import json
 import random
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 usage: python -m tests.peers.services.drive SIDE FAMILY DIRECTORY NAME...
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -6,8 +6,6 @@ third            a pod of a third node, which only connects
 outside          the node's default route
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import subprocess

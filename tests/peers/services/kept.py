@@ -1,8 +1,6 @@
 """The differences from kube-proxy and CoreDNS that knarr keeps on purpose. docs/reference/differences.md has those that
 users can notice. Any other difference is a failure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Asks a DNS server about the cases, and stands in for the servers behind it."""
 
-from __future__ import annotations
-
 import re
 import socketserver
 import threading

@@ -1,8 +1,6 @@
 """Runs the cases with kube-proxy and CoreDNS and with knarr, and prints their differences. See tests/manual.sh
 services."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import lzma

@@ -4,8 +4,6 @@ One thread is all clients and all servers. The kernel delivers a packet while it
 response when nothing is left to do was dropped, however busy the machine is.
 """
 
-from __future__ import annotations
-
 import errno
 import selectors
 import socket

@@ -1,7 +1,5 @@
 """What the suites expect: the programs that envtest starts, or a whole cluster with a few images."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

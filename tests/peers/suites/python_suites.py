@@ -1,7 +1,5 @@
 """Runs the tests in a source package from PyPI."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Mapping

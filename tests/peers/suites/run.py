@@ -1,8 +1,6 @@
 """Runs other projects' test suites against knarr. A suite with failures then runs against Kubernetes: every test that
 passes there must pass here. The output of each suite is kept in .cache/suites/logs."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Requests under a default for Pod Security, and kube-apiserver's responses. See cases.py."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import urllib.error

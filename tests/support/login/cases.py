@@ -1,8 +1,6 @@
 """Tokens and files, and what kube-apiserver makes of them. `sh tests/manual.sh login` checks that with a real
 one."""
 
-from __future__ import annotations
-
 import copy
 
 from tests.support.login.provider import ABSENT, Provider

@@ -1,7 +1,5 @@
 """An OIDC provider: it publishes keys over HTTPS on loopback, and signs any claims. Each path is an issuer."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

@@ -1,7 +1,5 @@
 """A pod and a node for the tables of cases."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

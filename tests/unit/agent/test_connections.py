@@ -1,8 +1,6 @@
 """Goal: the watch of pods resumes before the others, one namespace cannot take all requests, and the Lease has a
 connection to itself. Method: the agent's clients on an HTTP client whose streams and calls the test ends."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

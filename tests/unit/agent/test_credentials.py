@@ -1,8 +1,6 @@
 """Goal: after a rotation, the agent renews only tokens of the old key, and names the pods that keep one. Method: a
 client that signs with a chosen key, and workers that only say what they have written."""
 
-from __future__ import annotations
-
 import base64
 import json
 from types import SimpleNamespace

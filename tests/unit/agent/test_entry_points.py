@@ -1,8 +1,6 @@
 """Goal: what the supervisor calls checks, runs and removes the right kind of node. Method: the functions of
 `knarr.agent`, with the host's side replaced."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 

@@ -1,7 +1,5 @@
 """Goal: without root, hollow pods become Ready and are removed. Method: the whole agent with a small API server."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

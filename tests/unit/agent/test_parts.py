@@ -1,8 +1,6 @@
 """Goal: each kind of node gets its parts, wired to each other, and they close in a safe order. Method: the real
 `build_parts`, with everything that would touch the host or the network replaced."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from importlib import import_module

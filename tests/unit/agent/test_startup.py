@@ -1,8 +1,6 @@
 """Goal: the agent starts the tasks that its kind of node needs, each after what it depends on, and ends as the signal
 asks. Method: the real `Agent` and `serve` on parts that only record what is asked of them."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: no failure in the agent goes unseen or stays for good. Method: a hollow node in which one function raises for a
 while; the Node's conditions and the pods are observed."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from unittest.mock import AsyncMock

@@ -1,8 +1,6 @@
 """Goal: what a pod writes, responds or has in its spec stays data, and costs the agent a bounded amount. Method: real
 files, a server on loopback, and the whole agent with hollow containers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -1,7 +1,5 @@
 """Goal: pods get ranges of ids that nobody else has, or do not start. Method: the manager with a mock runtime."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import AsyncMock

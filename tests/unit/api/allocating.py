@@ -1,7 +1,5 @@
 """The core's machinery with the kinds that allocate addresses and ranges, in the test's own process."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from functools import cache

@@ -1,7 +1,5 @@
 """Goal: all built-in kinds are found in the package, are complete, and equal those in the Rust tests."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Goal: a Node gets an IPv6 range after its IPv4 range once the cluster and its host have IPv6, and keeps both.
 Method: requests to the core's machinery."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

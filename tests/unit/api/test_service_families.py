@@ -1,8 +1,6 @@
 """Goal: Services get their IP families and addresses as in Kubernetes (`pkg/registry/core/service/storage/alloc.go`).
 Method: requests to the core's machinery. A spec is written as words, such as `prefer IPv6 fd96::7`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from ipaddress import ip_address, ip_network
 from itertools import count

@@ -1,8 +1,6 @@
 """Goal: a rule that is stricter than in an earlier release rejects only new and changed values, so that stored objects
 can still be updated and deleted. Method: an object is stored while its kind has no rules, then the kind gets them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,8 +1,6 @@
 """Goal: policies and webhooks from files apply, follow changes, and cannot be lifted through the API or by a mistake.
 Method: a server in this process, with the configuration of docs/guides/admission.md."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

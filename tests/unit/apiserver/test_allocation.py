@@ -1,8 +1,6 @@
 """Goal: node ports stay available to other namespaces, and the store's refusals reach the client.
 Method: a server in this process without controllers, and requests from several threads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

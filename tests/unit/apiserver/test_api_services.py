@@ -1,7 +1,5 @@
 """The decisions about APIServices: why a Service leads nowhere, and which local ones the leader writes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

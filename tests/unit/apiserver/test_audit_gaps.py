@@ -1,8 +1,6 @@
 """Goal: the audit log says where it lacks events. Method: backends that write a file; a kill is a backend that is
 never stopped."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """Goal: the audit log's file is rotated without losing or cutting a line."""
 
-from __future__ import annotations
-
 import errno
 import os
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Goal: the bootstrap policy is repaired at start, not replaced. Method: stored objects, and the expected writes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock

@@ -1,8 +1,6 @@
 """Goal: definitions get the names that are free, and their kinds are those of Kubernetes. Laws: the conditions settle
 after one step, and no two definitions of a group ever have the same name."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

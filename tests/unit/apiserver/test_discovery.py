@@ -1,8 +1,6 @@
 """Goal: discovery returns the same as kube-apiserver for the same kinds. Method: copies of its responses for some
 kinds."""
 
-from __future__ import annotations
-
 import hypothesis
 import hypothesis.strategies as st
 from knarr.apiserver import discovery

@@ -1,8 +1,6 @@
 """Goal: evictions are allowed, counted and refused according to the pod's budget, with Kubernetes' texts. Method: a
 server without controllers, so that each test sets the statuses of pods and budgets."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Goal: nothing is stored that an older master would drop or reject, until the upgrade is finished. Method: a real
 server whose store is kept at feature level 5 by a member that never reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: a master copies what its history lacks from the others, and then asks no more. Method: histories that are sets
 of revisions, and a clock that the test moves."""
 
-from __future__ import annotations
-
 import itertools
 import json
 

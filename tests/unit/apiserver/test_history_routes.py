@@ -1,8 +1,6 @@
 """Goal: the history's routes answer as docs/reference/history-api.md says, and open no hole. Method: a server in this
 process, with the real core, RBAC and audit log. Each test has a namespace of its own."""
 
-from __future__ import annotations
-
 import base64
 import json
 

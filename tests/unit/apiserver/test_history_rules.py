@@ -1,8 +1,6 @@
 """Goal: requests for the history are parsed strictly, show a user only what is theirs, and hide the values of Secrets.
 Method: the pure parts, with tables of rights and a list of changes in place of the core."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from contextlib import ExitStack

@@ -2,8 +2,6 @@
 If it raises an exception, only that request fails. Method: a kind with one hook per step, used through
 `Machinery.handle` with a store on disk."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Iterator

@@ -1,8 +1,6 @@
 """Goal: the pure parts of a log search lose, repeat and misorder no line, and a node can speak only for itself.
 Method: properties over random streams and cuts, and records that a node must not send."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

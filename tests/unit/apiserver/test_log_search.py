@@ -1,8 +1,6 @@
 """Goal: /knarr/v1/logs shows users only what RBAC allows, merges the nodes' results, names every node that fails, and
 limits what a search can hold. Method: the SDK against a server in this process, with scripted nodes on loopback."""
 
-from __future__ import annotations
-
 import itertools
 import queue
 import threading

@@ -1,8 +1,6 @@
 """Goal: OpenAPI documents describe a kind like those of kube-apiserver. Method: copied parts of its documents for
 some types; the gnostic form is parsed by a reader for the wire format; every reference must be valid."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,8 +1,6 @@
 """Goal: one odd CRD or aggregated API costs only itself in OpenAPI. Method: the documents of an odd part beside a good
 one; the odd values pass the validation of CRDs, or make kubectl reject a whole document."""
 
-from __future__ import annotations
-
 import json
 from functools import reduce
 from typing import Any

@@ -1,8 +1,6 @@
 """Goal: the types in a policy are compared with the schemas of the right kinds. Method: rules and the kinds that they
 match; the schemas of a built-in and of a custom kind, and what the core says about expressions on them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

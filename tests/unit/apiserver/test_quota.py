@@ -1,8 +1,6 @@
 """Goal: a full store refuses new objects and can be cleaned up, and its reserve, Events and history are bounded.
 Method: a server in this process with the smallest quota, and no controllers."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Callable, Iterator

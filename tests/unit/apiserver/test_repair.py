@@ -1,8 +1,6 @@
 """Goal: a repair creates what is missing and nothing else. Method: checks by hand, against a server in this process
 whose own checks are off."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from ipaddress import ip_network
 from unittest.mock import patch

@@ -1,8 +1,6 @@
 """Goal: a ResourceQuota counts and refuses what it does in Kubernetes. Method: a server without controllers, and a
 namespace for each test. Pods are bound to a node that does not exist, so nobody ends them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass

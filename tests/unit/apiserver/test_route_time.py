@@ -1,7 +1,5 @@
 """Goal: only ordinary users wait for their share of the routes' CPU time. Method: a share that any work uses up."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: every route written in Python has its user's share of the threads, follows the API's conventions, and may send
 requests to the server that called it. Method: a server in this process, with handlers that block or call each other."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

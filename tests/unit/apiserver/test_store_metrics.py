@@ -1,8 +1,6 @@
 """Goal: /metrics contains every metric of the store in Prometheus' format. Method: the metrics of a real store are
 parsed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

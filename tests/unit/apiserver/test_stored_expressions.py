@@ -1,8 +1,6 @@
 """Goal: an upgrade breaks no CEL rule. Stored ones stay writable, and none is stored that an older master cannot
 compile. Method: a server whose store is kept at feature level 5."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

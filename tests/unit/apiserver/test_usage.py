@@ -1,7 +1,5 @@
 """What nodes and pods use: from counters that agents tell, and from annotations where nothing runs."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

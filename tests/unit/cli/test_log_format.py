@@ -1,7 +1,5 @@
 """Goal: users' text cannot add a record to the log of a role, or control the terminal that shows it."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """The core's WebSocket, for a blocking wire."""
 
-from __future__ import annotations
-
 import json
 
 SUCCESS = (3, b'{"status":"Success"}')

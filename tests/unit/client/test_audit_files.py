@@ -1,8 +1,6 @@
 """Goal: the audit log's files are accepted in all their valid forms, and refused where they contradict themselves.
 Method: tables. tests/unit/cluster/test_audit_settings.py checks the lines that the errors name."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 

@@ -1,8 +1,6 @@
 """Goal: manifests and kubeconfigs are read as editors save them, and a mistake gets one line that says where it is.
 Method: small files. tests/clients/transcripts/commands/files.txt compares manifests with kubectl."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,8 +1,6 @@
 """Goal: a drain removes the pods that kubectl would, retries what may pass later, and ends at its timeout. Method: a
 server in memory, in skipped time."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock
 

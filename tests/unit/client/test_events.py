@@ -1,7 +1,5 @@
 """Goal: Events are counted, combined, throttled and dropped as the module says. Method: a server in memory."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

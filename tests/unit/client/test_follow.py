@@ -1,8 +1,6 @@
 """Goal: a follower tells its user what the core reports, and waiting ends the core's work when it is cancelled.
 Method: a core that is only a record of its calls."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from unittest.mock import Mock

@@ -1,8 +1,6 @@
 """Goal: a forwarded connection carries both directions, reports the node's errors, and ends when both sides have.
 Method: scripted sockets and channels, in the forwarder's own threads."""
 
-from __future__ import annotations
-
 import queue
 import socket
 import threading

@@ -1,8 +1,6 @@
 """Goal: each command of Helm is one entry, however the server has split or mixed its writes. Method: the sequences of
 writes that Helm 3.19 and 4.2 make, written by hand."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

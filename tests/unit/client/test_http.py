@@ -1,10 +1,10 @@
 """Goal: HttpClient and Informer send, raise and resume the right things when a server fails. Method: a server on
 loopback that fails on demand."""
 
-from __future__ import annotations
-
 import asyncio
 import json
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -18,8 +18,9 @@ from knarr.client.errors import Forbidden, error_from_response
 from knarr.client.follow import Follower
 from knarr.client.http import Step, Written
 from knarr.client.informer import ObjectSink
-from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
+from knarr.client.kubeconfig import ConfigError, Connection, in_cluster, load_kubeconfig
 from knarr.client.protocol import Preconditions
+from knarr.client.wire import Blocking, finish
 
 from tests.support.clusters import free_port
 from tests.support.polling import DEADLINE_SECONDS, until
@@ -383,17 +384,12 @@ async def test_a_connection_that_was_in_use_at_the_close_is_not_kept():
 
 
 def test_without_a_loop_the_core_waits(tmp_path: Path) -> None:
-    from knarr.client.wire import Blocking, finish
-
     client = HttpClient(Connection(("http://127.0.0.1:1",)), wire=Blocking())
     with pytest.raises(ConnectionFailed, match="nothing listens there"):
         finish(client.get(PODS, "a", "n"))
 
 
 def test_importing_the_client_imports_nothing_heavy() -> None:
-    import subprocess
-    import sys
-
     code = (
         "import sys, knarr, knarr.client; print([m for m in ('aiohttp', 'knarr._core', 'uvloop') if m in sys.modules])"
     )
@@ -442,8 +438,6 @@ async def test_a_proxy_is_asked_to_connect(scheme: str) -> None:
 
 
 def test_a_pod_has_its_account(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from knarr.client.kubeconfig import in_cluster
-
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "fd00::1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", "443")
     with pytest.raises(ConfigError, match="the mounted token is missing"):

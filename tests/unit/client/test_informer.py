@@ -1,8 +1,6 @@
 """Goal: an informer lists, resumes, backs off and reports its failures as its module says. Method: a scripted server,
 in skipped time, without jitter."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Goal: a watch that keeps failing shows in its task's health. Method: a server that lists, but refuses watches."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

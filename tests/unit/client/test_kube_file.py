@@ -1,7 +1,5 @@
 """Goal: a mistake in a Kubernetes configuration file is reported with its line and its field."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.files import kube_file
 from knarr.files.kube_file import KubeFileError, MapOf, OneOf, Required, Unsupported

@@ -1,8 +1,6 @@
 """Goal: kubeconfigs, proxies and the host's own cluster are found as kubectl's users expect. Method: files in a
 temporary home, with an empty environment and without sockets."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

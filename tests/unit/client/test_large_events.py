@@ -1,8 +1,6 @@
 """Goal: the large objects of one namespace delay no other events, and their last state always arrives. Method: the
 events of a real server and hand-made ones, fed to a paced sink."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,8 +1,6 @@
 """Goal: a followed log has each line of its run exactly once, wherever the connection breaks. Method: a model of
 kubelet's log endpoint behind an API server, with scripted faults, in skipped time."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import NamedTuple

@@ -1,8 +1,6 @@
 """Goal: a log search yields its lines and notices in order, and never hides that a result is partial. Method: scripted
 responses."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 

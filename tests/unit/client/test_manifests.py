@@ -1,8 +1,6 @@
 """Goal: a manifest that kubectl reads gives the same object. Method: kubectl's results for written and generated
 texts, which `python -m tests.peers.differential.manifests --record` saves."""
 
-from __future__ import annotations
-
 import gzip
 import json
 

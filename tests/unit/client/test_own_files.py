@@ -1,8 +1,6 @@
 """Goal: knarr's own files keep their released meaning, and a mistake gets its line. Method: the same awkward YAML in
 each kind of file; scenarios are also compared with PyYAML, which releases read them with."""
 
-from __future__ import annotations
-
 import itertools
 import json
 

@@ -1,7 +1,5 @@
 """Goal: a name in a user's reference does not stay in memory. Method: count the references to the string."""
 
-from __future__ import annotations
-
 import sys
 
 from knarr.client import Resource

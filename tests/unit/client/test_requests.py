@@ -1,8 +1,6 @@
 """Goal: the client gives the core the right credentials and requests, and turns responses into the right results.
 Method: a core that records its calls."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock
 

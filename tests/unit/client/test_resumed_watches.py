@@ -1,8 +1,6 @@
 """Goal: a watch misses nothing across broken connections, and gives up in time. Method: a scripted server, in skipped
 time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

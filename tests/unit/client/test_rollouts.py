@@ -1,8 +1,6 @@
 """Goal: a rollout is complete only when kubectl says so, in its words. Method: one finished object of each kind, with
 one change at a time."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client.errors import InputError
 from knarr.client.rollouts import REVISION, RolloutFailed, rollout_status, standing_rollback

@@ -1,8 +1,6 @@
 """Goal: a command in a container gets its input, and its output and exit code arrive; files are copied both ways, also
 across broken connections. Method: scripted channels."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 import threading

@@ -1,7 +1,5 @@
 """Goal: conditions, paths, taints and names of kinds mean what they mean to kubectl. Method: tables."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import AsyncMock
 

@@ -1,8 +1,6 @@
 """Goal: a tunnel connects with the kubeconfig's identity, and reads and writes HTTP heads exactly. Method: a recorded
 connection, TLS context and plugin."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Goal: cp from a pod writes the files, and nothing outside the destination. Method: crafted archives."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from pathlib import Path

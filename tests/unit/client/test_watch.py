@@ -1,8 +1,6 @@
 """Goal: an object that is older than the server's history can still be watched. Method: a scripted server, whose
 watches from the object's own revision have expired."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

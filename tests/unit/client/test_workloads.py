@@ -1,7 +1,5 @@
 """Goal: a workload stands for the pod, container and port that kubectl would choose. Method: tables."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client import workloads
 from knarr.client.errors import InputError

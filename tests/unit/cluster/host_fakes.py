@@ -1,7 +1,5 @@
 """Fakes of everything beyond a host's data directory: the clock, the masters' API, the network and the store."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import functools

@@ -4,8 +4,6 @@ usage: python kills.py backup|restore DATA_DIR STORE_FILE. It prints the number 
 stands for what it would save.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

@@ -1,8 +1,6 @@
 """Goal: certificates are ordered only while Traefik answers challenges, and at once when it returns. Method: the
 issuer's steps are called one by one, with a fake order and a clock that stands still."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """Goal: wrong settings and files of the audit log are rejected before anything is written, a file with its line."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client.audit_files import read_policy, read_webhook
 from knarr.cluster import startup

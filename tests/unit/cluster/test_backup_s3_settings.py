@@ -1,8 +1,6 @@
 """Goal: wrong settings of S3 are refused before any request, and no message shows a key. Method: settings and
 credentials files in a temporary directory; nothing connects."""
 
-from __future__ import annotations
-
 import os
 import sys
 import tomllib

@@ -1,8 +1,6 @@
 """Goal: only verified backups get a name, retention deletes nothing else, and crashes and damage lose nothing. Method:
 a data directory without a server, whose saved store is a fixed file."""
 
-from __future__ import annotations
-
 import dataclasses
 import io
 import shutil

@@ -1,8 +1,6 @@
 """Goal: each problem of a host is named with a fix that solves it. Method: other machines are directory trees; routes
 and firewall rules are real, in an empty network namespace."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import subprocess

@@ -1,8 +1,6 @@
 """Goal: a host starts with the settings that its flags, file and last start give, and every mistake in the file is
 located. Method: a start is `configure` and `save`; no process runs."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

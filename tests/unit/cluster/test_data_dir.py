@@ -1,8 +1,6 @@
 """Goal: knarr neither adopts nor deletes files that may not be its own. Method: directories that only resemble a data
 directory, and data directories with links and mounts."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

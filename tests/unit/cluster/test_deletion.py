@@ -1,8 +1,6 @@
 """Goal: commands that delete a host's data say what that affects, ask only where somebody can answer, and `leave` keeps
 what may be needed. Method: data directories of stopped hollow hosts, a fake API, and a pseudo-terminal."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,8 +1,6 @@
 """Goal: whatever expires first gets a warning and then fails `knarr status`, with a cure. Method: a master's files,
 in which one certificate at a time is near its end."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import json

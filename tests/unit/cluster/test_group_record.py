@@ -1,8 +1,6 @@
 """Goal: a host never takes an earlier group for its own, whichever of its files is lost or rolled back, and forgets
 removed masters. Method: data directories without a server."""
 
-from __future__ import annotations
-
 import threading
 from dataclasses import replace
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: the small functions at the edge of a host read the kernel correctly and report failures plainly. Method:
 made-up links, /proc files and clocks."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

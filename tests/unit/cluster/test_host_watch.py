@@ -1,8 +1,6 @@
 """Goal: a host moves only to an address that lasts, and notices every jump of its clock. Method: the watches with
 made-up addresses and times."""
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from pathlib import Path

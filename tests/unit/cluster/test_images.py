@@ -1,8 +1,6 @@
 """Goal: `knarr image` waits as long as nodes make progress, and otherwise says what is wrong. Method: Node objects as
 an agent writes them, with a clock that advances by a minute for each list."""
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Goal: the status of ingress names the real cause. Method: a client with fixed responses."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 from knarr.client.resources import NODES, PODS

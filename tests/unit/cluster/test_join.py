@@ -1,8 +1,6 @@
 """Goal: invalid flags are refused with one clear line before anything is sent or written, and valid ones are parsed
 correctly. Method: the functions that parse flags, with given texts."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from unittest.mock import Mock

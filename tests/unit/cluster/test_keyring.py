@@ -1,8 +1,6 @@
 """Goal: hosts that are at most one stage apart trust each other, a crash at any write loses nothing, and only the
 cluster's CA can make a host follow. Method: the `pki` directories of two masters, without servers."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import shutil

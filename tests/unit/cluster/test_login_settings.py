@@ -1,7 +1,5 @@
 """Goal: the files and flags of login and admission are obeyed, or rejected with their line."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

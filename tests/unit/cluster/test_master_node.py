@@ -1,7 +1,5 @@
 """Goal: a master's Node gets its role, and other people's taints stay. Method: the patch for a given Node."""
 
-from __future__ import annotations
-
 from knarr.cluster.roles.master_node import TAINT, TAINT_ANNOTATION, master_node_patch
 from knarr.cluster.settings.registration import CONTROL_PLANE
 

@@ -1,7 +1,5 @@
 """Goal: only a range that breaks nothing can be added, and every reader finds the same ranges. Method: tables."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Network
 from types import SimpleNamespace
 from typing import Any

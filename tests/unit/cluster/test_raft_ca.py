@@ -2,8 +2,6 @@
 Method: data directories prepared as at a start, and stores on loopback. `sh tests/manual.sh upgrade` uses a real old
 build."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import shutil

@@ -1,8 +1,6 @@
 """Goal: every route that Traefik would drop or confuse is named, and no other. Method: the pure checks, with the
 options of the real DaemonSet. tests/manual/ingress/test_faults.py compares the same Ingresses with the real Traefik."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Goal: a host that loses config.json keeps its settings, and a master never takes a wrong range of Services. Method:
 saved settings in a temporary directory, and an API server in this process."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
 from pathlib import Path

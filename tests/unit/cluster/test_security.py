@@ -1,8 +1,6 @@
 """Goal: no master silently lacks the cluster's security settings. Method: the settings of the audit log, on hosts that
 are only configured."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: a joining host never takes an IPv6 address as its first one.
 Method: a fake resolver, and fake sockets that know a source address of each family."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import nullcontext
 from types import SimpleNamespace

@@ -1,8 +1,6 @@
 """Goal: `knarr status` names a damaged file, a wrong clock, a lost address or a full disk, with a cure that deletes
 nothing. Method: the data directories of stopped hosts, damaged in one way each."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import json

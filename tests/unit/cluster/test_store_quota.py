@@ -1,7 +1,5 @@
 """Goal: the setting `store-quota` is validated, its default follows the memory, and the status names the cure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Goal: the supervisor handles stalls, take-overs, shutdowns and failed renewals, and `status` names what fails.
 Method: a shell script in place of the roles, which records its signals."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Goal: only a new value on a master changes a synced setting. Method: the settings of a start, without processes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Goal: systemd reads the unit as it is meant, and knarr controls only the unit of its own data directory. Method:
 systemd's own parser, and prepared output of systemctl."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

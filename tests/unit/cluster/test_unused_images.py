@@ -1,8 +1,6 @@
 """Goal: a short disk costs only earlier builds that nothing names, the oldest first, and no more than it must. Method:
 a real API server with workloads, and a node whose disk holds nothing but the images of the list."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from types import SimpleNamespace

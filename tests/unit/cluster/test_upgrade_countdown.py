@@ -1,8 +1,6 @@
 """Goal: an upgrade is finished by the command or after three days of the new release, and never earlier. Method: real
 stores that an earlier feature level has written, one API server, and a clock that the test sets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

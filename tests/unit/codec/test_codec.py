@@ -4,8 +4,6 @@ messages.
 Method: edge cases (values without a JSON form, large and small ones), and property tests on generated objects.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from typing import Any

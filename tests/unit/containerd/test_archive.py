@@ -1,8 +1,6 @@
 """Goal: image archives of all formats are read, and everything else is refused before anything is loaded. Method:
 archives as `docker save` and others write them."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import json

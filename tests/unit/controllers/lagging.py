@@ -20,8 +20,6 @@ A step delivers changes to one view, plans one key, or sends one write of a plan
 - Questions get the server's current state.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import random

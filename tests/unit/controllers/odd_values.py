@@ -1,8 +1,6 @@
 """Changes objects to values that have their field's type, but that nobody expects. A real server decides which are
 accepted. ODD_SEEDS=100 searches for longer."""
 
-from __future__ import annotations
-
 import copy
 import os
 from collections.abc import Iterator

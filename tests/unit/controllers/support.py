@@ -5,8 +5,6 @@ It implements the parts of a server that matter to controllers: uids, revisions,
 finalizers, and those merge and strategic patches that plans use.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import json

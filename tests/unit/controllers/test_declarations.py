@@ -1,7 +1,5 @@
 """Goal: the committed roles match the declarations of all controllers, and no two controllers write the same field."""
 
-from __future__ import annotations
-
 import runpy
 import shutil
 from pathlib import Path

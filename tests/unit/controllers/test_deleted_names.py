@@ -1,8 +1,6 @@
 """Goal: the server and the controllers keep nothing under a name that was deleted. Method: objects of many kinds are
 created and deleted, and then the attributes of all of knarr's Python objects are searched for their names."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections import deque

@@ -1,8 +1,6 @@
 """Goal: the harness for property tests lags as much as the runner allows, and no more. Method: a ReplicaSet and a
 controller whose keys depend on each other's writes, over many seeds."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import datetime
 

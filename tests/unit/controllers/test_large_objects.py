@@ -1,8 +1,6 @@
 """Goal: what a user writes into one object causes bounded work, and affects no other namespace. Method: single plans
 over plain dicts; their writes, requests and calls are counted."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from itertools import islice

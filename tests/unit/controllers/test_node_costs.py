@@ -1,8 +1,6 @@
 """Goal: the controllers do little for each of many healthy nodes. Method: counts of woken keys, of reads of all Nodes,
 and of the watches of a master that leads and stops leading."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

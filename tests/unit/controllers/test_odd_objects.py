@@ -4,8 +4,6 @@ Method: the objects of a small settled cluster get odd values, chosen by a seed.
 accepted, and all controllers reconcile what it stored. ODD_SEEDS=100 searches for longer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path

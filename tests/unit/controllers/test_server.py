@@ -4,8 +4,6 @@ KNARR_TEST_SERVER is the kubeconfig of an administrator of the latter. No other 
 node: the test acts as the kubelet and writes their status.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,8 +1,6 @@
 """Goal: each condition of the controllers for access, Services and deletion decides what it should. Method: objects
 that need no write; each case changes a few fields, and names the writes and Events of one reconcile."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """What kubeadm and kube-proxy need of a cluster: a signed cluster-info, and endpoints of kube-dns."""
 
-from __future__ import annotations
-
 import base64
 from datetime import timedelta
 from typing import Any

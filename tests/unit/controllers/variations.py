@@ -1,7 +1,5 @@
 """One reconcile of a few objects, of which a test changes some fields."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 
 from knarr.client.errors import NotFound

@@ -1,7 +1,5 @@
 """Objects and views that the tests of several controllers share."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Goal: the vocabulary creates the right documents, and refuses mistakes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal: a path is reported if and only if it loses lasting data. Method: hand-written objects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

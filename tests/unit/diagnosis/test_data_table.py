@@ -1,8 +1,6 @@
 """Goal: a row says what a path leads to, and two tables differ only where a workload loses data. Method: hand-written
 objects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: a tenant over its share waits, with some settings only while others compete. Method: clocks that the test
 sets."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal: a deadline ends a wait that is stuck, and no other. Method: a simulated clock and process."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process

@@ -1,7 +1,5 @@
 """Goal: a channel connects to a server that is slow. Method: a socket that sends its HTTP/2 settings late."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path

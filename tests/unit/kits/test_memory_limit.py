@@ -1,8 +1,6 @@
 """Goal: the memory limits of cgroups and of the process are found. Method: the kernel's files in a directory, and a
 child with a resource limit."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

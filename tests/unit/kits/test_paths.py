@@ -2,8 +2,6 @@
 of every length around its limit ("unix socket path too long (> 104)"). Written files survive a power cut: the
 calls of fsync are recorded."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

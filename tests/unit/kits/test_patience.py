@@ -1,7 +1,5 @@
 """Goal: load and pauses extend a timeout, within a limit. Method: the test sets the load and the loop's clock."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 

@@ -1,7 +1,5 @@
 """Goal: only the recorded process is ever signalled, on any build of Python. Method: real child processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

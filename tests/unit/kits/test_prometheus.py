@@ -1,7 +1,5 @@
 """Goal: counters and histograms give valid and bounded text. Method: values are recorded, and the text is read."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from knarr.kits.process_metrics import certificate_expiry

@@ -1,7 +1,5 @@
 """Goal: a tenant that asks for everything leaves the others their share. Method: work that blocks until released."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,8 +1,6 @@
 """Goal: a supervised task is restarted, and its failure is visible until it works again. Method: tasks that fail on
 request; every change of health is recorded."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

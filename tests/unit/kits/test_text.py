@@ -1,7 +1,5 @@
 """Goal: quantities are parsed and strings are quoted as in Kubernetes. Method: tables of cases."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.kits.text.gofmt import quoted
 from knarr.kits.text.quantity import milli_value, quantity, whole_value

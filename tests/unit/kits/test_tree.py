@@ -1,8 +1,6 @@
 """Goal: work on a tree stays inside it, whatever it contains and however it changes. Method: real directories, with a
 neighbor that must stay untouched."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

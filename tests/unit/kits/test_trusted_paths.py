@@ -1,7 +1,5 @@
 """Goal: a file counts as protected only if no stranger can replace it. Method: small trees with one odd entry each."""
 
-from __future__ import annotations
-
 import os
 import pwd
 from pathlib import Path

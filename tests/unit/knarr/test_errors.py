@@ -1,8 +1,6 @@
 """Goal: every Status reason can be raised with Kubernetes' code and text. Method: one example per reason; the test
 fails if one is missing."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client.errors import error_from_status
 from knarr.errors import REASONS, OpenError, StatusError, cause

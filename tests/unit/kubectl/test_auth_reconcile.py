@@ -1,7 +1,5 @@
 """Goal: `auth reconcile` adds what is missing, and takes away only what it is told to. Method: pairs of objects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr.kubectl.auth.reconcile import plan_change

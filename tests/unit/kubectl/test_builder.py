@@ -1,7 +1,5 @@
 """Goal: files are read like kubectl reads them. Method: files with several documents, and with mistakes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Goal: cp finds the files that its arguments name."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client.containers.copy import packed_name
 from knarr.kubectl.commands.cp import FileSpec, parse_file_spec

@@ -1,7 +1,5 @@
 """Goal: the containers and pods that kubectl debug creates with each profile."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

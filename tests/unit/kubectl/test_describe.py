@@ -1,8 +1,6 @@
 """Goal: descriptions contain the words that kubectl uses for single values. What whole objects look like is in the
 transcripts of tests/clients."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: every command and flag in the help of kubectl exists here, with its letter and default, and what knarr
 does not support is rejected. Method: kubectl_flags.json, which REWRITE=1 records from the real kubectl's help."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

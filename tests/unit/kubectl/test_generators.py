@@ -1,7 +1,5 @@
 """Goal: kubectl's generators make of their flags what kubectl does, and refuse the same mistakes in the same words."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Goal: templates print what they print with Go's text/template. Method: short templates, each for one feature."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: the help's examples are valid, typos get suggestions, and completion reaches every command. Method: the
 program without a cluster."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

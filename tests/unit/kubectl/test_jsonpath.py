@@ -1,7 +1,5 @@
 """Goal: paths find what they find in kubectl. Method: the cases of client-go's jsonpath_test.go."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

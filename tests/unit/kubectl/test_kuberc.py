@@ -1,8 +1,6 @@
 """Goal: a kuberc applies under the name knarr too, and a mistake in it gets one line. Method: a command that needs no
 server. The transcript commands/preferences.txt compares valid files with kubectl."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.cli.main import _is_for_kubectl
 from knarr.kubectl import main

@@ -1,7 +1,5 @@
 """Goal: a selector selects the same objects in files as the server does. Method: each form of a requirement."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.resource.builder import matches_selector

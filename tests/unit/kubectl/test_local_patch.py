@@ -1,7 +1,5 @@
 """Goal: JSON patches work as RFC 6902 says. Method: its examples. test_patches.py has the other types."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

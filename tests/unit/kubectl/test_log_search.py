@@ -1,8 +1,6 @@
 """Goal: `logs` turns its flags into the right search, prints lines exactly to a pipe and safely to a terminal, and
 rejects what a search cannot do. Method: the command in this process, against a server with scripted nodes."""
 
-from __future__ import annotations
-
 import json
 import sys
 from dataclasses import replace

@@ -1,8 +1,6 @@
 """Goal: after the first server-side apply, its manager owns what client-side apply owned. Method: managedFields before
 and after."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr.kubectl.apply.managed_fields import field_union, transfer_ownership

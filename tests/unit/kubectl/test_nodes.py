@@ -1,7 +1,5 @@
 """Goal: taint and drain decide like kubectl: which taints a node has afterwards, and which pods must leave it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

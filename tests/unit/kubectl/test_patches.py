@@ -2,8 +2,6 @@
 were taken from kubectl, and random Deployments that are patched by the core, which has its own implementation of
 Kubernetes' strategic merge patch."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from importlib.resources import files
 from pathlib import Path

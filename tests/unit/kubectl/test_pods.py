@@ -1,7 +1,5 @@
 """Goal: the pod and the container that kubectl would choose."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal: port-forward reads its ports like kubectl. Method: a Service in front of a pod with named ports."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client.errors import InputError
 from knarr.kubectl.errors import CommandError

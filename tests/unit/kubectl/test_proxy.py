@@ -1,8 +1,6 @@
 """Goal: the proxy passes on exactly the requests that its filter has seen. Method: a server that records what arrives,
 and clients that try to get past."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Goal: sorting, wrapping, explaining and the conditions of `wait` work as in kubectl. Method: small examples."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

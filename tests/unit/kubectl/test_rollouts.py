@@ -1,7 +1,5 @@
 """Goal: `rollout status` says what a workload waits for."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

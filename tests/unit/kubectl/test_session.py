@@ -1,8 +1,6 @@
 """Goal: a command talks to the cluster and as the user that its kubeconfig names, or fails. Method: kubeconfigs next to
 that of a local cluster."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

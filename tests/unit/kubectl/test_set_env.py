@@ -1,7 +1,5 @@
 """Goal: `set env` reads variables and changes lists of them like kubectl."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.kubectl import main
 from knarr.kubectl.commands.set_.env import parse_env_changes, update_variables

@@ -1,7 +1,5 @@
 """Runs `knarr load` against a control plane in this process."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

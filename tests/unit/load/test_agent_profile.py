@@ -1,8 +1,6 @@
 """Goal: hollow nodes of the profile `agent` hold the watches of the real agent, and use every master that they may.
 Method: the parts of the agent start their informers, without a kernel; a fake client lists the masters."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: a run keeps away from the cluster's own workloads, and is removed however it ends. Method: the command, against
 a control plane in this process that has a node and a DaemonSet of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Iterator

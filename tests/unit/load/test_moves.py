@@ -1,8 +1,6 @@
 """Goal: a node that moves to another master resumes its watches without a list, its pods first, and a hollow node has
 the agent's number of connections. Method: fake masters that record watches; a relay that counts connections."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import closing, suppress

@@ -1,8 +1,6 @@
 """Goal: nodes have their own connections although one process may not open enough files, and a run does not pass
 without all of its processes. Method: `knarr load` gets a low limit of open files, and the server keeps a high one."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

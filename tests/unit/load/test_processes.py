@@ -1,8 +1,6 @@
 """Goal: `knarr load` finds only the processes of the cluster that it talks to. Method: processes with the names of a
 control plane that only listen and connect, in this network namespace and in others."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,8 +1,6 @@
 """Goal: a run measures, judges, and leaves nothing behind, however it ends. Method: the command, against a control
 plane in this process."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,8 +1,6 @@
 """Goal: a scenario is either valid or refused before anything is sent. Method: the included scenarios, those in the
 manual, and invalid ones with the expected message."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

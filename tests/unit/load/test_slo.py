@@ -1,8 +1,6 @@
 """Goal: service levels are judged like in Kubernetes, and failures never improve the result. Method: invented
 latencies, and the output for one run."""
 
-from __future__ import annotations
-
 import re
 import xml.dom.minidom
 from html import unescape

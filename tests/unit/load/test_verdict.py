@@ -1,8 +1,6 @@
 """Goal: a run says "met" only if it saw all that it asked for, and then does say so. Method: break each part of a
 control plane in this process in turn, and run the command. Healthy runs get limits that a busy machine meets."""
 
-from __future__ import annotations
-
 import json
 import signal
 import ssl

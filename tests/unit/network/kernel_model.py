@@ -1,7 +1,5 @@
 """A table of nftables as far as differences are concerned."""
 
-from __future__ import annotations
-
 from knarr.network.elements import Chain, DesiredState, Elements, diff_elements
 from knarr.network.merging import merge_maps
 

@@ -2,8 +2,6 @@
 nothing, and slow ones keep their address. Method: three elections with different simulated clocks, a dict as the API,
 and a link that delivers ARP and beats at once."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace

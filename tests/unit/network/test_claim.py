@@ -1,8 +1,6 @@
 """Goal: a network namespace of another node is refused with a useful hint, the node's own one is used again, and an
 unused one is free. Method: every combination of marks and leftovers as a value; the mark is also written and parsed."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

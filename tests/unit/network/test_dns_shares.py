@@ -1,8 +1,6 @@
 """Goal: the pods of one namespace cannot stop the name resolution of another. Method: servers and clients on loopback;
 the upstream server of one domain never responds."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack, suppress
 from unittest.mock import Mock

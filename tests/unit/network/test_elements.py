@@ -3,8 +3,6 @@
 Method: tables of Services with the expected elements; hypothesis for the numbering and the differences.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: an external load balancer learns which nodes have ready endpoints, as from kube-proxy. Method: requests to the
 ports, with changing endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Goal: the network adapts to its host, and reports what it cannot set up. Method: files in place of the host's."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from functools import partial

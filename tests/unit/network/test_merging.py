@@ -1,8 +1,6 @@
 """Goal: a table that only ever gets differences has the same elements as one that is computed from scratch. Method:
 hypothesis changes objects in any order, and a model of the kernel takes the differences."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

@@ -2,8 +2,6 @@
 elements; hypothesis compares the state after many changes with one that is made from the result alone. What the kernel
 does with the elements is in tests/cluster/network/test_network_policies.py."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

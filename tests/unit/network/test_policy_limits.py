@@ -1,8 +1,6 @@
 """Goal: the policies of a namespace beyond its share fail closed, and cost no other namespace anything. Method: small
 limits and a clock that stands still."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

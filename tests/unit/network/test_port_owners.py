@@ -1,8 +1,6 @@
 """Goal: no Service or hostPort takes a port that somebody else has, whatever its spec and status say. Method: objects
 and a host as values, and the keys of the resulting elements."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Goal: the delay of a change is recorded once, when the kernel has it. Method: slices as values, and a set clock."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 Method: rounds with given answers to the probes, and a fake API.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from ipaddress import IPv4Address, IPv4Network

@@ -1,7 +1,5 @@
 """Goal: changes that come together cost one round. Method: a step that counts, and pauses that pass at once."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

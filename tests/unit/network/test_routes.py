@@ -4,8 +4,6 @@ Method: a table of nodes with the expected entries, and a check that the changes
 one.
 """
 
-from __future__ import annotations
-
 from ipaddress import IPv4Address, IPv4Network, IPv6Network
 from typing import Any
 

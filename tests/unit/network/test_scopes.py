@@ -1,8 +1,6 @@
 """Goal: a node watches few pods, but every one that its policies name. Method: policies with the expected scopes;
 hypothesis compares the elements of a node that sees only its scopes with those of one that sees all pods."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

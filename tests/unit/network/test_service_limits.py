@@ -1,8 +1,6 @@
 """Goal: a Service or a namespace beyond its limits costs only itself. Method: small limits and a clock that stands
 still; the elements are counted."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

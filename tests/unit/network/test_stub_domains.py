@@ -1,7 +1,5 @@
 """Goal: a query for a stub domain goes to that domain's servers. Method: three DNS servers on loopback."""
 
-from __future__ import annotations
-
 import socket
 
 from knarr import _core

@@ -1,7 +1,5 @@
 """Goal: addresses mean what they mean to Kubernetes, and no other text gets through. Method: examples, and any text."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

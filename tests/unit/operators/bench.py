@@ -1,7 +1,5 @@
 """An operator's real runner and views, on a server in memory. Use it with `@on_jumping_clock`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager

@@ -1,8 +1,6 @@
 """Goal: each check of the framework refuses its slip, and accepts the nearest correct call. Method: two tables of
 calls. tests/unit/sdk/test_operator_arguments.py has the slips that users make most."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Annotated, Any, NamedTuple

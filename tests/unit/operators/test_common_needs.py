@@ -1,8 +1,6 @@
 """Goal: references wake their objects, conditions are stable, and the guide's operator that uses both works. Method:
 the real runner on a server in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import types

@@ -1,8 +1,6 @@
 """Goal: an operator that its own writes wake for ever is reported and slowed, and no other one is. Method: the real
 runner on a server in memory, in skipped time, with a limit of ten writes."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from typing import Annotated

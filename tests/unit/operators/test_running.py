@@ -1,8 +1,6 @@
 """Goal: an operator compares itself with the server, and is ready only if it could work. Method: a server that answers
 discovery, in skipped time."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace

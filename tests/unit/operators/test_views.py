@@ -1,8 +1,6 @@
 """Goal: views report a probable mistake, and stay silent about correct reads that find nothing. Method: a table of
 reads, each in the reconcile of some key."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: a copy gets no Secret's value and no address that it could call, and a large cluster is refused before it is
 listed. Method: objects by hand, and a client that serves only counts."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import json

@@ -1,7 +1,5 @@
 """Goal: what nodes tell about pods' files, images and backups leads to the right verdict. Method: tables of reports."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: a plan names each entrance that closes, with its cause, and is quiet about the others. Method: the moments of
 a change to a small shop, written by hand. Its program listens on port 8000."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client.protocol import Resource
 from knarr.plan_engine import records

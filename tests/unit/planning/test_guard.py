@@ -1,8 +1,6 @@
 """Goal: nothing that passes the guard can change the real cluster, and a refusal of a dry run counts only if it says
 something about the change. Method: tables of requests and of errors, with a wire that records."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client.errors import BadRequest, Conflict, Forbidden, Invalid, NotFound, TooManyRequests
 from knarr.client.wire import finish

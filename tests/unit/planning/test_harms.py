@@ -1,7 +1,5 @@
 """Goal: the counts and harms follow from the moments of a change. Method: tables of states, written by hand."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.plan_engine.controllers import with_changes
 from knarr.plan_engine.course import Course

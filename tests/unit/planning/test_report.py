@@ -1,7 +1,5 @@
 """Goal: a plan's verdict, text and JSON say what was found, and what the user has accepted."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Goal: a probe vouches only for the fields of an ordinary release. Method: pairs of hand-written templates."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.planning.unknowns.pod_specs import path_uses
 from knarr.planning.unknowns.unprobed import unprobed_changes

@@ -1,7 +1,5 @@
 """What the tests of the transaction share: a control plane with hollow nodes, and objects that work or fail there."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from typing import Any

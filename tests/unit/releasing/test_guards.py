@@ -1,8 +1,6 @@
 """Goal: a check that cannot be made stops a release, and what stays unchecked is no success. Method: releases on
 hollow nodes, by users who lack one right, or with a plan or a node that fails."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock
 

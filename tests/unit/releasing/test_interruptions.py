@@ -1,8 +1,6 @@
 """Goal: wherever a release is cut off, the next run completes it, and a failure or an undo leads back to what worked
 before the first run. Method: a wire that dies at its nth write, for each n."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import subprocess

@@ -1,8 +1,6 @@
 """Goal: a release stops if its new image would not find the data. Method: workloads with their images' VOLUMEs, and a
 control plane in this process whose nodes answer for such images."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

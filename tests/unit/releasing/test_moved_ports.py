@@ -1,8 +1,6 @@
 """Goal: a release that could not go back does not stop its pod for a port that nothing opens. Method: hollow pods that
 seem to listen on the ports that they declare. The ports are not HTTP, so no request is sent."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: an atomic apply that is cut off after any write, and run again, ends like one that was not disturbed.
 Method: seeded sets of manifests on hollow nodes. Each cut gets a namespace of its own."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

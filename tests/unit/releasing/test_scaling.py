@@ -1,7 +1,5 @@
 """Goal: a release that only changes the replicas has a gate too. Method: a control plane with hollow nodes."""
 
-from __future__ import annotations
-
 from knarr.conventions.release_gate import GATE
 from knarr.kits.objects import annotations_of
 from knarr.sdk.sync import SyncClient

@@ -1,8 +1,6 @@
 """Goal: a hopeless pod fails a release early and a slow one does not; only harmless routes change early. Method: the
 pure functions, on small objects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: a release either works, or is refused or taken back as a whole. Method: releases of manifests through the SDK
 and the command, on a control plane in this process whose hollow pods exit when they are told to."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Goal: a snapshot allocates devices, and stands in for the claim controller. Method: nodes with two GPUs each."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -2,8 +2,6 @@
 cluster get odd values, chosen by a seed, and a real server decides which are accepted. Each pod is there several times:
 running on the nodes, waiting, and waiting with the right to preempt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random

@@ -1,8 +1,6 @@
 """Goal: the scheduler as a library takes objects, files, clusters and arrays, explains what it decided, and survives
 plugins that fail. Method: small clusters; a large one for the time with the GIL."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

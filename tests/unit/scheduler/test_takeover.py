@@ -1,8 +1,6 @@
 """Goal: a `knarr scheduler` that takes over knows the former leader's allocations. Method: a server whose watches and
 cached lists never show the claim that has the only device."""
 
-from __future__ import annotations
-
 import json
 import queue
 import threading

@@ -5,14 +5,12 @@ Method: the same calls against a control plane in this process, or against the c
 that need no server must not send a request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 import yaml
@@ -22,11 +20,9 @@ from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.sdk.objects import InputError, Object, read_objects, wrap_dicts
 from knarr.sdk.sync import SyncClient
 from knarr.sdk.wait import WaitTimeout, parse
+from knarr.testing.cluster import Cluster
 
 from tests.support.polling import DEADLINE_SECONDS
-
-if TYPE_CHECKING:
-    from knarr.testing.cluster import Cluster
 
 NAMESPACE = "sdk"
 

@@ -1,8 +1,6 @@
 """Goal: a control plane in a test is isolated and leaves nothing behind. Method: clusters in this
 process, and one in a child process that is killed."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

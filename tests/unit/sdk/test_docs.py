@@ -1,8 +1,6 @@
 """Goal: the Python examples of the manual and the README work. Method: each one runs unchanged, in a
 folder with the files and against a cluster with the objects that they use."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json
@@ -12,17 +10,15 @@ import subprocess
 import sys
 import types
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from knarr import Client
 from knarr.codec import yaml_dump, yaml_load_all
 from knarr.operators import roles
+from knarr.testing.cluster import Cluster
 
 from tests.support.polling import DEADLINE_SECONDS
-
-if TYPE_CHECKING:
-    from knarr.testing.cluster import Cluster
 
 ROOT = Path(__file__).parents[3]
 PAGES = (

@@ -1,8 +1,6 @@
 """Goal: the client survives failures, or reports them in one line that says what to do. Method: expired
 certificates, and a server on loopback that closes connections."""
 
-from __future__ import annotations
-
 import datetime
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Goal: clients work in a forked child, and the parent's keep working. Method: a new interpreter, because this one has
 the threads of other tests."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

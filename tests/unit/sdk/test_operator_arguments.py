@@ -1,8 +1,6 @@
 """Goal: the call that has a wrong argument reports it. Method: a table of slips, each with a part of its message; and
 the declarations of the built-in controllers, which must all pass."""
 
-from __future__ import annotations
-
 import pickle
 import re
 from dataclasses import fields, replace

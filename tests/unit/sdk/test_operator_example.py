@@ -1,7 +1,5 @@
 """Goal: the manual's operator does what the page says. Method: its files, in pytest and in a Cluster."""
 
-from __future__ import annotations
-
 import ast
 import runpy
 import subprocess

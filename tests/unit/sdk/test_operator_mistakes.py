@@ -1,8 +1,6 @@
 """Goal: an operator has exactly its roles; its mistakes fail a test with their cause, and are logged in production.
 Method: operators that send one write when a ConfigMap of the test appears."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -1,8 +1,6 @@
 """Goal: an operator can await outside effects, keeps its Lease meanwhile, stops when the Lease is lost, and logs what
 fails. Method: controllers of ConfigMaps in a cluster in this process; the Lease's times are shortened."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

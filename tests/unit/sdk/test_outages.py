@@ -1,8 +1,6 @@
 """Goal: calls that wait or follow outlast an outage, others report it, and a broken list is an error. Method: a
 scripted server on loopback."""
 
-from __future__ import annotations
-
 import json
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """An autoscaler on nodes that run nothing: usage is what annotations say, and time jumps."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr import Cluster

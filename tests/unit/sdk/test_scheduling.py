@@ -1,8 +1,6 @@
 """Goal: relations between pods, gates and reasons reach the scheduler and the pods' conditions through the API.
 Method: a control plane in this process, with simulated nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr import Cluster

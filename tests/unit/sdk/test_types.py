@@ -4,8 +4,6 @@ Method: mypy and pyright check one program for both clients. They must report ex
 The same run of mypy checks the keys of the agent's Pod, and of the document of `knarr status`.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

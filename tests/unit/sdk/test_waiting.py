@@ -1,8 +1,6 @@
 """Goal: `wait` ends as soon as the outcome is certain. Method: a control plane without controllers, in which the test
 writes each status."""
 
-from __future__ import annotations
-
 import pytest
 from knarr import Cluster
 from knarr.client import NotFound

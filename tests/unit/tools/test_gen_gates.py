@@ -1,7 +1,5 @@
 """Goal: a feature gate cannot be on without a verdict. Method: made-up gates; tests/tidy runs the real ones."""
 
-from __future__ import annotations
-
 from tools.gen_gates import Verdict, problems
 from tools.gen_gates.upstream import Gate
 

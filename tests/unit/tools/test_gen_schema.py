@@ -4,8 +4,6 @@ Method: a small package with every kind of declaration; and the committed tables
 kubernetes-validate's definitions.
 """
 
-from __future__ import annotations
-
 import importlib.metadata
 import json
 from pathlib import Path

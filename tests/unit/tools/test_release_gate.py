@@ -1,8 +1,6 @@
 """Goal: the release gate passes only if every part has, and repeats no more than it must.
 Method: parts of one line each, in a temporary repository."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

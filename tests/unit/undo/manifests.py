@@ -1,7 +1,5 @@
 """Random manifests of the common kinds. Of two with one kind and name, either can be applied over the other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

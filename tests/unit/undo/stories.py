@@ -1,7 +1,5 @@
 """A history that a test writes by hand, and the plan for one of its entries."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any

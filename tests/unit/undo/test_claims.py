@@ -1,8 +1,6 @@
 """Goal: a claim comes back with its data, or its pods wait and the plan says why. Method: tables of hand-written
 histories, volumes and bins."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

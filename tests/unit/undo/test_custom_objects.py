@@ -1,7 +1,5 @@
 """Goal: a deletion takes along what its operator deleted for it, and nothing else. Method: hand-written histories."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: an undo takes back one whole command, says where that is a guess, and locks no Helm release. Method: a control
 plane in this process, and programs that write like Helm. A session without a command stands for each burst."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import subprocess

@@ -1,8 +1,6 @@
 """Goal: an undo starts no pod without its data, and leaves nobody with rights but without their limits. It says so when
 the history was erased. Method: hand-written histories, volumes and bins."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import timedelta

@@ -1,8 +1,6 @@
 """Goal: a plain undo takes back the user's last command or nothing, and then goes back step by step. Method: the
 command line and the Python client, on a control plane in this process."""
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 

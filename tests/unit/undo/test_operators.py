@@ -1,8 +1,6 @@
 """Goal: an operator's objects come back whole, and it never sees one half done. Method: the tests play the operator on
 a control plane in this process."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Goal: another user cannot make an undo do something else than its entry. Method: hand-written histories."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Goal: an undo carries out only a plan that is still true, and reports what differs afterwards. Method: a control
 plane in this process, which is changed while the question is open, or right after the undo's writes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Goal: each kind of entry gets the right steps, warnings and refusals. Method: tables of hand-written histories."""
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 from itertools import compress

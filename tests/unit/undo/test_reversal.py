@@ -1,7 +1,5 @@
 """Goal: an edit leaves an object without a trace, and later edits stay. Method: tables of three states."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Goal: a change and its undo give the former objects, and the undo's undo the later ones. Method: generated and
 chosen changes on a control plane in this process, through the SDK and the command."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Iterator

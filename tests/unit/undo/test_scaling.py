@@ -1,8 +1,6 @@
 """Goal: an undo follows a custom object to the claims that its StatefulSet deletes, and says if no bin
 keeps them. Method: hand-written histories, and a control plane in this process on which the tests play the operator."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any

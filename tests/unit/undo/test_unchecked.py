@@ -1,8 +1,6 @@
 """Goal: a step whose guard could not read what it needs is refused, and lost files of pods are named. Method:
 hand-written histories, and a control plane in this process whose lists fail."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

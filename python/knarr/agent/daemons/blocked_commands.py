@@ -5,8 +5,6 @@ gets no SIGPIPE. Once the pipe is full, the command blocks for ever and keeps it
 has not filled the pipe may still do useful work, and is left alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

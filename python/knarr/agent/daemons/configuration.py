@@ -1,7 +1,5 @@
 """Keeps containerd up to date with the programs and drop-ins on disk. Drop-ins that break containerd are skipped."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -11,8 +11,6 @@ A slow host can lose a sandbox. If a connection to a pod's shim takes over 100 m
 for that pod. When containerd next starts, it ends the pod's sandbox.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib
@@ -27,7 +25,6 @@ import tempfile
 from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr.containerd import Client, Error
 from knarr.containerd.archive import host_architectures
@@ -38,6 +35,11 @@ from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.system.process import Process, boot_id, find_by_arguments
 from knarr.kits.system.user_namespace import is_in_user_namespace
 from knarr.kits.tasks import report_healthy, supervise
+lazy from knarr._core import PAUSE
+lazy from knarr.kits.oci import (
+    Archive,  # loads `tarfile`
+    add_file,  # loads `tarfile`
+)
 
 from ..config import AgentConfig, instance_id
 from ..errors import AgentError
@@ -52,9 +54,6 @@ from . import drop_ins
 from .configuration import CONFIG, Configuration
 from .cri_wait import wait_for_cri
 from .log_filter import LogFilter
-
-if TYPE_CHECKING:
-    from knarr.kits.oci import Archive
 
 log = logging.getLogger(__name__)
 
@@ -408,9 +407,6 @@ def snapshotter(folder: Path) -> str:
 
 def pause_archive(name: str) -> Archive:
     """Build the sandbox image. It contains only the pause program, which is part of the core."""
-    from knarr._core import PAUSE
-    from knarr.kits.oci import Archive, add_file  # loads `tarfile`, which only a node's first start needs
-
     archive = Archive()
     layer = archive.layer(lambda tar: add_file(tar, "pause", PAUSE))
     archive.image(name, [layer], Entrypoint=["/pause"], User="65535:65535")

@@ -1,7 +1,5 @@
 """Waits for a CRI runtime that is starting."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """Connects a node to the host's Docker Engine, which knarr never starts, stops or configures."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -5,8 +5,6 @@ Sources: containerd's plugins/cri/*/plugin.go for format 3, and serviceMigrate i
 format 4; NVIDIA's container toolkit; kata-deploy.
 """
 
-from __future__ import annotations
-
 import codecs
 import json
 import os

@@ -4,8 +4,6 @@ containerd logs the error of an OCI runtime, which quotes them with their values
 pod's Event has it in redacted form. The filter is a process of its own, because containerd outlives the agent.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@ On a slow host, containerd can fail to handle a sandbox's exit, and still report
 stays for ever, with its memory and its bundle directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Data types for device allocations, and functions that apply allocations to a container's spec. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace

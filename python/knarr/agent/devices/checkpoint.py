@@ -1,7 +1,5 @@
 """Saves and restores allocations. Each is stored twice: in a file of its pod, and in an annotation of its container."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterable, Iterator

@@ -5,8 +5,6 @@ is gone from the API, so the successor of a force-deleted pod waits. Devices are
 resource, and saved before a container gets them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
@@ -33,10 +31,10 @@ from .allocations import (
 )
 from .errors import AllocationFailed, DeviceError
 from .plugins import DevicePlugins
+lazy from .dra.manager import ClaimManager
 
 if TYPE_CHECKING:
     from ..pods import v1
-    from .dra.manager import ClaimManager
 
 
 class DeviceManager:

@@ -1,7 +1,5 @@
 """The gRPC calls to one device plugin. All raise DeviceError."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Collection
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """The node's device plugins, and the devices that they offer."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
@@ -17,6 +15,7 @@ from knarr.kits.tasks import TaskSet
 from ..volumes.csi.registry import notify_plugin, plugin_endpoint
 from .allocations import DeviceState
 from .errors import DeviceError
+lazy from . import plugin_client
 
 if TYPE_CHECKING:
     from .plugin_client import PluginClient
@@ -82,14 +81,12 @@ class DevicePlugins:
 
     async def register(self, resource: str, socket: Path, versions: Collection[str]) -> asyncio.Task[None]:
         """Connect to a plugin. The returned task ends when the plugin does. Raises DeviceError."""
-        from .plugin_client import PluginClient
-
         if API_VERSION not in versions:
             raise DeviceError(f'the API version "{", ".join(versions)}" is not supported, only "{API_VERSION}"')
         if not _is_extended_resource(resource):
             raise DeviceError(f'the ResourceName "{resource}" is invalid')
         async with AsyncExitStack() as stack:
-            plugin = Plugin(await PluginClient.connect(resource, socket, stack), {})
+            plugin = Plugin(await plugin_client.PluginClient.connect(resource, socket, stack), {})
             log.info("registered a device plugin", extra={"resource": resource, "socket": socket})
             self._connected.setdefault(resource, []).insert(0, plugin)
             return self._tasks.spawn(self._watch(resource, plugin, stack.pop_all()), resource)

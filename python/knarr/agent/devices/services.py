@@ -1,7 +1,5 @@
 """The node's gRPC services: the registration of device plugins, and the list of pods' resources."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
@@ -16,10 +14,10 @@ from ._messages import device_plugin_pb2 as plugin_pb
 from ._messages import pod_resources_pb2 as pb
 from .errors import DeviceError
 from .manager import DeviceManager, LazyClaims
+lazy from .dra.claims import Claim
 
 if TYPE_CHECKING:
     from ..pods import v1
-    from .dra.claims import Claim
 
 log = logging.getLogger(__name__)
 

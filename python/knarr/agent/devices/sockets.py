@@ -4,8 +4,6 @@ Most nodes never get a client, and a gRPC server costs memory. So the agent only
 server on a private socket, and all connections are relayed to it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import AsyncExitStack, closing, suppress
@@ -19,6 +17,7 @@ from knarr.kits.tasks import TaskSet, report_healthy
 from knarr.kits.ticks import until_tick
 
 from .manager import DeviceManager, LazyClaims
+lazy from .services import PodResources, registration, serving
 
 CHECK_SECONDS = 10.0
 CHUNK_BYTES = 64 << 10
@@ -79,8 +78,6 @@ class KubeletSocket:
             await asyncio.gather(_copy(reader, requests), _copy(responses, writer))
 
     async def _start_server(self) -> str:
-        from .services import PodResources, registration, serving
-
         if self._is_for_plugins:
             services = registration(self._manager, self._path.parent)
         else:

@@ -14,8 +14,6 @@ Monitoring agents recognize pods by the word `kubepods`. Up to knarr 0.3, slice 
 cannot be moved, so pods from those versions keep their legacy slices.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -4,8 +4,6 @@ Traffic that leaves the pod network is masqueraded by the node's own nftables ta
 (knarr.network.pod_routes.masquerade).
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

@@ -4,8 +4,6 @@ Installers of network add-ons write to /opt/cni/bin, and replace plugins of the 
 /opt/cni/bin, it mounts its own directory there. That directory holds copies of the distribution's plugins.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

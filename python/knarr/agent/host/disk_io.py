@@ -3,8 +3,6 @@
 Source: the kernel's Documentation/admin-guide: iostats.rst, cgroup-v2.rst (io.stat), cgroup-v1/blkio-controller.rst.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Freezes the cgroups of pods, on cgroup v1 and v2. A pod never stays frozen, whatever happens to the agent."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

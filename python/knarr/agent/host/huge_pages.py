@@ -1,7 +1,5 @@
 """The kernel's pools of huge pages. Their page sizes depend on the processor and the base page size."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from knarr.kits.system.presence import glob

@@ -10,8 +10,6 @@ Each path exists only once on a machine, so only the cluster in the default data
 `knarr down` removes them. The directories of a kubelet or of another pod network are not touched.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

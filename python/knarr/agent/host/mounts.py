@@ -1,7 +1,5 @@
 """mount(2), umount2(2) and the mount table, without starting a process for each call."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

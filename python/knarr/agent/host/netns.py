@@ -6,8 +6,6 @@ prevent this, the agent mounts the folder in the same way before it starts any p
 `remove_hidden` removes them.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Finds the CNI plugins. The supervisor uses this module too, so it imports nothing heavy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from knarr.kits.system.presence import exists

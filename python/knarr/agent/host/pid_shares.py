@@ -4,8 +4,6 @@ Pods are grouped by QoS class, so a namespace has no cgroup to limit. Instead, t
 is divided among its pods at short intervals. Each pod's `pids.max` is set to the pod's usage plus its portion.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """The sockets of a pod, read through the /proc/PID/net of one of its processes. All functions block."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Checks that the container runtime's programs, such as runc and its shim, can be executed."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

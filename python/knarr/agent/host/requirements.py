@@ -1,14 +1,14 @@
 """Checks the prerequisites for real containers. Each function raises AgentError if one is missing."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path
+lazy import asyncio
 
 from knarr.kits.system.presence import is_socket
 
 from ..errors import AgentError
+lazy from ..daemons.docker import wait_for_engine
 
 DOCKER_SECONDS = 3.0
 """How long `knarr up` waits for a Docker Engine."""
@@ -38,8 +38,4 @@ def require_cri(endpoint: str) -> str:
 
 
 def require_docker(endpoint: str) -> None:
-    import asyncio
-
-    from ..daemons.docker import wait_for_engine
-
     asyncio.run(wait_for_engine(endpoint, seconds=DOCKER_SECONDS))

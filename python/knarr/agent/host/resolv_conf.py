@@ -1,7 +1,5 @@
 """Reads the host's resolver configuration, which pods inherit."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ..pods.podspec import parse_resolv_conf

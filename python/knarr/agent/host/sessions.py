@@ -8,8 +8,6 @@ also safe for those that are orphans already, and a shell cannot go on to its ne
 All functions block.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import defaultdict

@@ -4,8 +4,6 @@ systemd rewrites a unit's cgroup files whenever it reloads, so limits are set as
 below /run and vanish at a reboot, like the slices. See systemd.slice(5) and systemd.resource-control(5).
 """
 
-from __future__ import annotations
-
 import math
 import shutil
 import subprocess

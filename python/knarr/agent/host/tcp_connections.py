@@ -3,8 +3,6 @@
 Source: sock_diag(7), `linux/tcp.h`.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -3,8 +3,6 @@
 Only the thread that has seized a tracee may use it. When that thread ends, the kernel releases all of its tracees.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import platform

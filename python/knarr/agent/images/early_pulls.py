@@ -3,14 +3,12 @@
 The caller repeats its request until no image is `pulling`. A pull is cancelled once nobody asks for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr.conventions.image_reports import CONFIG_KEYS, ImageReport
 from knarr.conventions.loaded_images import COPY_PENDING
@@ -24,9 +22,7 @@ from ..runtime import Image, RuntimeCallError, SandboxSpec
 from ..runtime.image_names import registry_digest
 from .lazy_store import opened
 from .pull import ImageError, ImagePuller
-
-if TYPE_CHECKING:
-    from .store import ImageStore
+lazy from .store import ImageStore
 
 WAIT_SECONDS: Final = 1.5
 COPY_POLL_SECONDS: Final = 0.1

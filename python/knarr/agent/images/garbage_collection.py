@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/kubelet/images/image_gc_manager.go (HighThresholdPercent, LowThresholdPercent, MinAge).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ additional fields. An image that was removed as unused leaves the annotation rem
 takes its name for a registry's.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Collection, Mapping

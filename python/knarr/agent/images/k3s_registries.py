@@ -4,8 +4,6 @@ Sources: k3s' manual, "Private Registry Configuration"; k3s `pkg/agent/container
 `pkg/registries`. k3s skips a field or an endpoint that it does not understand, but knarr reports an error.
 """
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import re

@@ -4,8 +4,6 @@ Anyone can write a layer, so no symbolic link is followed. Devices, FIFOs and ex
 Source: OCI's image specification, layer.md.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import posixpath

@@ -1,7 +1,5 @@
 """Copies an image from another node, and serves images to other nodes. Nothing that a peer sends is trusted."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -6,8 +6,6 @@ with a Secret that may use it there. The request names that Secret by its uid, s
     GET /images/DIGEST?repository=docker.io/acme/web&secret=UID&nodeLogin=user:NAME
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence

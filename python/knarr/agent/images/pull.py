@@ -5,15 +5,13 @@ A registry is never asked for a name in the cluster's list of loaded images, bec
 Source: Kubernetes, pkg/kubelet/images/image_manager.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from knarr.client import ApiError
 from knarr.conventions.loaded_images import COPY_FAILED, COPY_PENDING
@@ -28,11 +26,9 @@ from .pull_records import PullRecords
 from .pull_secrets import SecretLogin, TooManyLogins, credentials, registry_of
 from .registries import Registries
 from .rewritten_pulls import RewrittenPulls
-
-if TYPE_CHECKING:
-    from .image_list import Entry
-    from .pinned import PinnedImages
-    from .sync import LoadedImages
+lazy from .image_list import Entry
+lazy from .pinned import PinnedImages
+lazy from .sync import LoadedImages
 
 log = logging.getLogger(__name__)
 

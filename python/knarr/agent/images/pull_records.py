@@ -9,8 +9,6 @@ access. So neither a crash nor a damaged file makes an image public.
 Source: Kubernetes, pkg/kubelet/images/pullmanager.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -4,8 +4,6 @@ The names of fields may have any case, because Go's encoding/json ignores it.
 Source: Kubernetes, pkg/credentialprovider/keyring.go and config.go.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

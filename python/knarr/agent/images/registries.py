@@ -17,8 +17,6 @@ registry (containerd's docs/hosts.md). For Docker, `DockerRuntime` asks the mirr
 where Docker looks for them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

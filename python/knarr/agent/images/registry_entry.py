@@ -1,11 +1,13 @@
 """What a node knows about one registry, whichever format its registries.yaml has."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+
+lazy from cryptography import x509
+lazy from cryptography.exceptions import UnsupportedAlgorithm
+lazy from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from knarr.kits.system.bounded_read import read_file
 
@@ -62,10 +64,6 @@ def client_certificate_error(cert: str, key: str, suffix: str = "") -> str:
         return (
             f"cert{suffix} and key{suffix} must be given together; they may name the same file" if cert or key else ""
         )
-    from cryptography import x509
-    from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.serialization import load_pem_private_key
-
     try:
         public_key = x509.load_pem_x509_certificate(read_file(cert)).public_key()
     except ValueError, UnsupportedAlgorithm:

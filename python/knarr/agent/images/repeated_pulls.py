@@ -1,7 +1,5 @@
 """Backs off repeated image pulls while a container with the pull policy `Always` cannot be created. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

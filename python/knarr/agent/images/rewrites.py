@@ -1,8 +1,6 @@
 """The `rewrite` rules of k3s' registries.yaml, which rename a repository for a mirror. The rules are written for Go's
 `Regexp.ReplaceAllString`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,13 +1,10 @@
 """Pulls from mirrors that have an image under another repository name. containerd cannot rename a repository, so
 the image is pulled under an alias, and then gets the name that the pod asked for."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 from knarr.containerd import full_name
@@ -19,9 +16,7 @@ from ..runtime.image_names import repository_of
 from ..runtime.pull_watch import PullStalled
 from . import lazy_store
 from .registries import Registries
-
-if TYPE_CHECKING:
-    from .store import ImageStore
+lazy from .store import ImageStore
 
 log = logging.getLogger(__name__)
 

@@ -3,15 +3,12 @@
 A node never drops a loaded image by itself, because its copy may be the last. See `conventions/image_space.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from knarr.client import ApiError, Client
 from knarr.client.resources import NODES
@@ -22,10 +19,8 @@ from knarr.kits.text.byte_sizes import format_bytes
 from ..node.pressure import Observation
 from ..runtime import RuntimeCallError
 from .garbage_collection import bytes_above_low_mark
-
-if TYPE_CHECKING:
-    from ..node.status import NodeStatus
-    from .sync import LoadedImages
+lazy from ..node.status import NodeStatus
+lazy from .sync import LoadedImages
 
 log = logging.getLogger(__name__)
 

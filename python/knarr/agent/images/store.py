@@ -7,8 +7,6 @@ Without containerd's image store, Docker forgets the digest of a manifest. So co
 image from a Docker node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -38,6 +36,7 @@ from ..runtime.disk import flush_images
 from ..runtime.docker import convert
 from ..runtime.docker.engine import Engine, has_containerd_store, quote_image_name
 from ..runtime.docker.pulled_images import PulledImages
+lazy from . import layers  # loads `tarfile`
 
 CHUNK_BYTES = 1 << 20
 ARCHIVE_SECONDS, ARCHIVE_BYTES_PER_SECOND_MIN = 300.0, 200_000
@@ -293,8 +292,6 @@ class DockerStore:
 
     async def unpack(self, image_id: str, directory: Path) -> MountSource:
         """Copy the image's files out of Docker. Otherwise `docker system prune` could delete files that a pod uses."""
-        from . import layers  # loads `tarfile`
-
         root = directory / _ROOT
         if not exists(root):
             await self.image_id(image_id)  # raises ImageMissing

@@ -7,8 +7,6 @@ Tags are made first, because they take no time. Images that pods wait for are co
 that has begun. The others follow one at a time, newest first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

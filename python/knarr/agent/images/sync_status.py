@@ -5,8 +5,6 @@
 The annotation exists only while a transfer is slow or has failed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

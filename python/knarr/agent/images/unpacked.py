@@ -7,15 +7,12 @@ The pod's file is written before the image is unpacked, and is removed with the 
 image's directory stay correct across a crash or reboot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 from knarr.kits import tree
@@ -27,9 +24,7 @@ from ..errors import AgentError
 from ..host.files import read_or_empty
 from ..host.mounts import MountSource, is_mount_point
 from ..pools import slots
-
-if TYPE_CHECKING:
-    from .store import ImageStore
+lazy from .store import ImageStore, store_of
 
 log = logging.getLogger(__name__)
 
@@ -99,8 +94,6 @@ class UnpackedImages:
 
     @asynccontextmanager
     async def _locked_store(self, directory: Path) -> AsyncIterator[ImageStore]:
-        from .store import store_of  # Hollow nodes need no runtime clients.
-
         async with self._locks.setdefault(directory, asyncio.Lock()):
             store = store_of(self._config)
             try:

@@ -1,7 +1,5 @@
 """How much of the disk the log store may use without causing disk pressure. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ..node.pressure import Observation, threshold_value

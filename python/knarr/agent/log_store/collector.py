@@ -1,7 +1,5 @@
 """Tells the log store which files to follow, and removes a container's files only after they were collected."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil
@@ -19,6 +17,7 @@ from knarr.kits.shares import FairThreads
 from knarr.kits.system.presence import exists, glob
 from knarr.kits.tasks import report_failure, report_healthy, supervise
 from knarr.kits.ticks import until_tick
+lazy from knarr._core import LogStore
 
 from ..config import AgentConfig
 from ..node.pressure import THRESHOLDS, Observation
@@ -27,12 +26,10 @@ from ..runtime import Container, ContainerState
 from .budget import budget
 from .gaps import Gaps
 from .sources import LogSource, PodSources
+lazy from .shipping import Shipper, create_shippers
 
 if TYPE_CHECKING:
-    from knarr._core import LogStore
-
     from ..pods import v1
-    from .shipping import Shipper
 
 log = logging.getLogger(__name__)
 
@@ -113,8 +110,6 @@ class LogCollector:
         settings = self._config.logs
         if settings is None or not (settings.store or settings.forward):
             return
-        from .shipping import create_shippers
-
         while self.store is None:  # noqa: ASYNC110 - `run` tries to open the store at the same pace
             await asyncio.sleep(CHECK_SECONDS)
         self._shippers = create_shippers(self.store, settings, self._config.log_store_dir / "shipping")
@@ -286,8 +281,6 @@ def collect_last_lines(config: AgentConfig) -> None:
 
 
 def _open_store(config: AgentConfig, max_bytes: int, max_age_seconds: int) -> LogStore:
-    from knarr._core import LogStore
-
     return LogStore(config.log_store_dir, config.node_name, max_bytes, max_age_seconds)
 
 

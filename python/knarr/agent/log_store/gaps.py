@@ -1,21 +1,17 @@
 """Remembers the logs that are removed while the store cannot be opened, until the store can record their loss."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from knarr.kits.system.paths import write_atomic
 from knarr.kits.system.presence import glob
+lazy from knarr._core import LogStore
 
 from ..host.files import read_or_empty
-
-if TYPE_CHECKING:
-    from knarr._core import LogStore
 
 GAPS_MAX = 4096
 """Beyond this, the oldest gaps are dropped. The store itself keeps the details of far fewer losses."""

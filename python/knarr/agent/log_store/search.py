@@ -1,22 +1,17 @@
 """Responds to `GET /logSearch`, by which a master searches this node's store. Decision 0025 has the record format."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
-from typing import TYPE_CHECKING
 
 from knarr.kits.cpu_share import CpuShare
 from knarr.kits.shares import FairThreads
 from knarr.logs.query import LogQuery
+lazy from knarr._core import LogStore
 
 from .collector import LogCollector
-
-if TYPE_CHECKING:
-    from knarr._core import LogStore
 
 CONTENT_TYPE = "application/x-ndjson"
 SEARCHES_MAX = 128

@@ -4,8 +4,6 @@ Each receiver has its own position in the store and one batch in flight. After a
 the store is the only queue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import logging

@@ -1,23 +1,20 @@
 """Delivers one encoded batch to a receiver, and waits for the acknowledgement."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import time
 from collections.abc import Callable, Mapping
 from datetime import UTC
 from email.utils import parsedate_to_datetime
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 from urllib.parse import urlsplit
+
+lazy import aiohttp
 
 from knarr._core import otlp_rejected_lines
 from knarr.logs import credentials as log_credentials
 from knarr.logs.http import describe_failure, open_session
 from knarr.logs.settings import LogEndpoint
-
-if TYPE_CHECKING:
-    import aiohttp
 
 TIMEOUT_SECONDS = 30.0
 FORWARD_PORT: Final = 24224
@@ -56,8 +53,6 @@ class OtlpTransport:
         self._session: aiohttp.ClientSession | None = None
 
     async def send(self, body: bytes, batch_id: str) -> int:
-        import aiohttp
-
         self._session = self._session or open_session(self._endpoint, TIMEOUT_SECONDS)
         headers = {"content-type": "application/x-protobuf", "content-encoding": "gzip"}
         try:

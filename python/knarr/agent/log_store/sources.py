@@ -1,7 +1,5 @@
 """The metadata that is stored with a container's log lines. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -9,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from knarr.kits.objects import find_controller
 from knarr.kits.text.timestamps import parse_time
+lazy from knarr import _core
 
 from ..pods.podspec import every_container
 
@@ -50,15 +49,13 @@ class PodSources:
         return replace(self._shared, container=name, attempt=attempt, image=self._images.get(name, ""))
 
     def _update(self, pod: v1.Pod) -> None:
-        from knarr._core import LogLabels
-
         metadata, shared = pod["metadata"], self._shared
         if self._pod is None or self._pod["metadata"].get("labels") != metadata.get("labels"):
             shared = LogSource(
                 namespace=metadata["namespace"],
                 pod=metadata["name"],
                 uid=metadata["uid"],
-                labels=LogLabels(metadata.get("labels") or {}),
+                labels=_core.LogLabels(metadata.get("labels") or {}),
             )
         self._pod, self._shared = pod, replace(shared, owners=owners(metadata))
         self._images = {each["name"]: each.get("image", "") for each in every_container(pod)}

@@ -1,7 +1,5 @@
 """The node's own addresses, and whether its pods can have IPv6."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Deletes the entries of the bin when their retention period ends, and knows which are too young to give way."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -4,8 +4,6 @@ A volume is spared during its first hour in the bin. Of the others, the oldest g
 namespace that hogs the disk loses its entries before others do.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -3,8 +3,6 @@
 Source: Kubernetes, `initialNode` in pkg/kubelet/kubelet_node_status.go, `NodeAddress` in nodestatus/setters.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Conflicts between this node's built-in parts and add-ons that replace them. `knarr status` reads them in the Node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final

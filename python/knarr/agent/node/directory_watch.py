@@ -1,7 +1,5 @@
 """Probes the directories that knarr and the node's pods write to, and reports their faults."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Measures how much of a disk each pod and each namespace uses."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import Counter, defaultdict

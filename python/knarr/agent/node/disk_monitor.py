@@ -1,7 +1,5 @@
 """Polls the free space of the node's disks, and enforces `disk_shares`. It scans files only on a nearly full disk."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

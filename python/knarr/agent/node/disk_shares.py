@@ -7,8 +7,6 @@ Below the threshold, the namespaces that have filled the disk cannot start new p
 they keep writing. If no namespace is responsible, DiskPressure begins at the threshold instead of the floor.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Collection, Mapping

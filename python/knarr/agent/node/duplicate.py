@@ -4,8 +4,6 @@ A Node with another host's address can also mean that this host has moved. Only 
 If the Lease is renewed while this agent is not renewing it, another host runs as this node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

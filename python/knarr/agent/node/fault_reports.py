@@ -1,7 +1,5 @@
 """Collects what the node's probes find, for the Node's annotation. See `conventions/node_reports.py`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What the Node's status says about the agent's abilities."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds out which of containerd's additional runtime handlers can start a pod."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -4,8 +4,6 @@
 pod is evicted, only one pod is evicted in each round, and none if that would not help.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

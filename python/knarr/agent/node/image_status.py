@@ -4,8 +4,6 @@ As with kubelet, the list has a limit. `knarr image` must know of every loaded i
 for each loaded image that does not fit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 

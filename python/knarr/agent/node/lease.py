@@ -5,8 +5,6 @@ for the grace period. An overloaded host gets more time. Without heartbeats, the
 knarr.conventions.node_leases has the rule for the interval.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

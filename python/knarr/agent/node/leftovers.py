@@ -6,8 +6,6 @@ is removed if it is empty, even if other programs use it too. Anything that is n
 is removed with the bridge.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Rotates the log files of containers, and maintains their links in /var/log/containers."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -4,8 +4,6 @@ So this module looks at what is still running. It finds shims by the socket in t
 by their cgroup, and the pods' network namespaces by the bridge that they are attached to.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -6,8 +6,6 @@
 Source: Kubernetes, pkg/kubelet/cm/node_container_manager_linux.go.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Mapping

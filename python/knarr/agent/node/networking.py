@@ -1,7 +1,5 @@
 """Connects the agent's pods with the node's network (knarr.network): Services, DNS, routes and policies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, cast
 

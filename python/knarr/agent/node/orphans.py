@@ -1,7 +1,5 @@
 """Removes the sandboxes, directories and cgroups of pods that have no worker to do so."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,14 +1,11 @@
 """Keeps the CNI configuration for the node's address ranges, or hands the pod network over to an add-on."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property, partial
 from ipaddress import IPv6Interface, ip_address
-from typing import TYPE_CHECKING
 
 from knarr.kits.system.presence import exists
 from knarr.kits.tasks import Latch, report_healthy, report_member_health
@@ -27,9 +24,7 @@ from ..events import NodeRecorder
 from ..host import cni, cni_plugins
 from . import leftovers
 from .status import NodeStatus
-
-if TYPE_CHECKING:
-    from .networking import Networking
+lazy from .networking import Networking
 
 
 class PodCidrs:

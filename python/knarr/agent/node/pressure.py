@@ -5,8 +5,6 @@ Kubernetes, pkg/kubelet/eviction/helpers.go, eviction_manager.go,
 pkg/kubelet/apis/config/v1beta1/defaults_linux.go.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Guaranteed pods compete for CPU with the Burstable and BestEffort groups. Every 
 So the Burstable group's weight is the sum of its pods' weights, and the BestEffort group has the minimum weight.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress

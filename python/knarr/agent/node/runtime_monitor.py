@@ -1,7 +1,5 @@
 """Follows the runtime's programs and files on disk, and reports their problems in the Node's conditions."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads the runtime's status and images for the Node, and tells a slow runtime from one that is down."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Nothing here depends on the API server, which may be gone already.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -5,8 +5,6 @@ users cannot influence, and only the trial's failure makes the node NotReady. Wi
 started. A trial that times out is inconclusive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging
@@ -34,6 +32,7 @@ from ..runtime import CgroupDriver, Runtime, RuntimeCallError
 from ..runtime.disk import read_state
 from ..runtime.trial import TrialPod, is_inconclusive, is_slowness
 from .status import START_TASK
+lazy from ..daemons.docker import ensure_sandbox_image
 
 if TYPE_CHECKING:
 
@@ -134,8 +133,6 @@ class StartCheck:
         if self._containerd is not None:
             await self._containerd.ensure_sandbox_image()
         elif self._config.runtime == "docker":
-            from ..daemons.docker import ensure_sandbox_image
-
             await ensure_sandbox_image(self._config, self._runtime)
 
     def _has_plain_network(self) -> bool:

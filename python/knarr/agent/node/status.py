@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/kubelet/kubelet_node_status.go, pkg/kubelet/nodestatus/setters.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import platform

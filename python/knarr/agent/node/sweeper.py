@@ -1,7 +1,5 @@
 """Removes what is left behind on the node: stray shims, blocked commands, cgroups, restic's caches and handovers."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Removes everything that this agent created on the node. Works without a running agent or API server."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil
@@ -22,6 +20,8 @@ from ..pods.podspec import AGENT_LABEL
 from ..runtime import Runtime, RuntimeCallError, Sandbox
 from ..volumes.csi import records
 from . import leftovers
+lazy from ..daemons.docker import create_docker_runtime, wait_for_engine
+lazy from ..runtime.cri import CriRuntime
 
 log = logging.getLogger(__name__)
 
@@ -55,8 +55,6 @@ async def drain_and_remove(config: AgentConfig) -> None:
 
 
 async def _remove_cri_pods(config: AgentConfig) -> None:
-    from ..runtime.cri import CriRuntime
-
     own = None
     if not config.cri_endpoint:
         own = Containerd(config)
@@ -80,8 +78,6 @@ async def _remove_cri_pods(config: AgentConfig) -> None:
 
 
 async def _remove_docker_pods(config: AgentConfig) -> None:
-    from ..daemons.docker import create_docker_runtime, wait_for_engine
-
     if not exists(config.data_dir / "agent"):
         return
     await wait_for_engine(config.docker_endpoint)

@@ -1,7 +1,5 @@
 """The ports in use on this node, for an annotation of the Node. Services of type LoadBalancer must not take them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 

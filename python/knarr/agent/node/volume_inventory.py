@@ -1,11 +1,8 @@
 """Lists a node's local volumes and its bin for `GET /volumes`, which `knarr volume` reads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr.conventions.bin_space import Disk
 from knarr.kits.system.presence import exists
@@ -15,9 +12,7 @@ from ..volume_bin import BinEntry
 from ..volumes import in_disk_thread
 from .bin_reclaimer import measure_disk
 from .volume_sizes import VolumeSizes
-
-if TYPE_CHECKING:
-    from ..volume_jobs.messages import Directory, Disks, Entry
+lazy from ..volume_jobs.messages import Directory, Disks, Entry
 
 
 class VolumeInventory:

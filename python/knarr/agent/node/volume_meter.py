@@ -2,8 +2,6 @@
 a volume exceeds its request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

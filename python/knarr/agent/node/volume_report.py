@@ -6,8 +6,6 @@ list also tells the node which volumes the cluster has forgotten; see convention
 `knarr volume list` asks only the nodes that have a list or a count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Measures the directories of local volumes and of the bin, and remembers the last result for each."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Collection, Iterable

@@ -5,8 +5,6 @@ The annotation also tells when each unconfirmed volume was last written. See con
 A round costs one `stat` for each healthy volume, and nothing on a node without volumes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os
@@ -14,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from knarr.client.protocol import Client
 from knarr.client.resources import NODES
@@ -36,9 +34,7 @@ from knarr.kits.ticks import until_tick
 
 from ..local_volumes import LocalVolumes, Record, inode_of
 from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
-
-if TYPE_CHECKING:
-    from ..pods.worker import PodWorker
+lazy from ..pods.worker import PodWorker
 
 CHECK_SECONDS: Final = 15.0
 

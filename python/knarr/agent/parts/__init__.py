@@ -1,7 +1,5 @@
 """Builds the parts of the agent, one module for each duty. Each part gets its dependencies through its constructor."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """What all other parts need: the host's directories, the connections, the Node, and the table of pods."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack

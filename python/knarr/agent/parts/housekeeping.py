@@ -1,7 +1,5 @@
 """The parts that keep the node's memory and disks from running out."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack

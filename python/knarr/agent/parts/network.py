@@ -1,7 +1,5 @@
 """The parts that use the service proxy's credentials: the node's network, and image transfers between nodes."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -11,6 +9,8 @@ from knarr.client.resources import SERVICES
 
 from ..pods.env import LINKED_FIELDS, LinkedServices
 from .base import BaseParts
+lazy from ..images.sync import create_loaded_images
+lazy from ..node import networking
 
 if TYPE_CHECKING:
     from ..images.sync import LoadedImages
@@ -38,11 +38,8 @@ def build_network(base: BaseParts, stack: AsyncExitStack) -> NetworkParts:
         watch = Informer(base.connections.own, SERVICES, links, changed_fields=LINKED_FIELDS, paced=True)
         return NetworkParts(services=services, service_watch=watch)
 
-    from ..images.sync import create_loaded_images
-    from ..node.networking import Networking
-
     proxy = base.connections.proxy()
-    network = Networking(
+    network = networking.Networking(
         config,
         proxy,
         base.recorder,

@@ -1,7 +1,5 @@
 """The manager of the node's pods, what their workers share, and their cgroups."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -39,9 +37,12 @@ from .base import BaseParts
 from .network import NetworkParts
 from .runtime import RuntimeParts
 from .volumes import VolumeParts
+lazy from ..devices.dra.manager import ClaimManager
+lazy from ..images import pinned
+lazy from ..images.peers import fetch_archive, other_nodes
+lazy from ..images.sync import loaded_image_ids
 
 if TYPE_CHECKING:
-    from ..devices.dra.manager import ClaimManager
     from ..images.pinned import PinnedImages
 
 
@@ -157,8 +158,6 @@ def _lazy_claims(base: BaseParts) -> LazyClaims:
             base.recorder.pod(worker.pod, "Warning", reason, message)
 
     def create() -> ClaimManager:
-        from ..devices.dra.manager import ClaimManager
-
         client = base.connections.requests
         return ClaimManager(client, base.config.node_name, directory, base.tasks, base.table.objects_changed, warn)
 
@@ -206,18 +205,13 @@ def _orphan_remover(
 def _open_pull_records(config: AgentConfig, runtime: Runtime) -> PullRecords | None:
     if not config.real:
         return None
-    from ..images.sync import loaded_image_ids
-
     return PullRecords(config.data_dir / "agent" / "image-pulls", runtime, partial(loaded_image_ids, config))
 
 
 def _pinned_images(base: BaseParts, runtime: Runtime, records: PullRecords | None) -> PinnedImages:
-    from ..images.peers import fetch_archive, other_nodes
-    from ..images.pinned import PinnedImages
-
     assert records is not None
     config = base.config
-    return PinnedImages(
+    return pinned.PinnedImages(
         runtime,
         partial(open_store, config),
         config.data_dir / "agent",

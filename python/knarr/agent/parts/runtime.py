@@ -1,7 +1,5 @@
 """The container runtime, the logs of its containers, and the facts about the node that depend on it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time
@@ -23,6 +21,10 @@ from ..pods.podspec import NodeFacts
 from ..runtime import CgroupDriver, Runtime, RuntimeInfo
 from ..runtime.instrumented import instrument
 from .base import BaseParts
+lazy from ..daemons.cri_wait import wait_for_cri
+lazy from ..daemons.docker import start
+lazy from ..runtime.cri import CriRuntime
+lazy from ..runtime.hollow import HollowRuntime
 
 log = logging.getLogger(__name__)
 
@@ -98,17 +100,10 @@ async def _start_containerd(config: AgentConfig) -> Containerd | None:
 async def _connect_runtime(base: BaseParts, containerd: Containerd | None) -> Runtime:
     config = base.config
     if config.runtime == "hollow":
-        from ..runtime.hollow import HollowRuntime
-
         addresses = config.pod_cidr or config.cluster_cidr
         return HollowRuntime(addresses, config.node_name, base.table.annotations, base.node.pod_ranges)
     if config.runtime == "docker":
-        from ..daemons.docker import start
-
         return await start(config, base.registries)
-    from ..daemons.cri_wait import wait_for_cri
-    from ..runtime.cri import CriRuntime
-
     if containerd is None:
         await wait_for_cri(config.cri_endpoint)
     endpoint = config.cri_endpoint if containerd is None else containerd.endpoint

@@ -1,7 +1,5 @@
 """The node's API, and the interface for other tasks in the agent's process."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -30,6 +28,10 @@ from .network import NetworkParts
 from .pods import PodParts
 from .runtime import RuntimeParts
 from .volumes import VolumeParts
+lazy from ..images.sync import unnamed_image_ids
+lazy from ..server.pod_network import PodNetworkChecks
+lazy from ..volume_jobs.jobs import VolumeJobs
+lazy from ..volume_jobs.node import Node
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,8 +42,6 @@ class ServerParts:
 
 
 def _removed_images(config: AgentConfig) -> list[str]:
-    from ..images.sync import unnamed_image_ids  # Hollow nodes do without this module.
-
     return unnamed_image_ids(config)
 
 
@@ -51,8 +51,6 @@ def _pod_troubles(config: AgentConfig, runtime: RuntimeParts, parts: NetworkPart
         return None
     if network is None:
         return PodTroubles(partial(find_troubles, cgroups, config.data_dir))
-
-    from ..server.pod_network import PodNetworkChecks  # Hollow nodes do without this module.
 
     checks = PodNetworkChecks(config, runtime.facts, network)
 
@@ -121,9 +119,6 @@ def _render_metrics(base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts
 
 
 def _volume_jobs(base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts, housekeeping: HousekeepingParts) -> Jobs:
-    from ..volume_jobs.jobs import VolumeJobs  # Imported late, because many nodes never need it.
-    from ..volume_jobs.node import Node
-
     node = Node(
         config=base.config,
         volumes=volumes.local_volumes,

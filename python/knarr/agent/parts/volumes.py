@@ -1,7 +1,5 @@
 """The parts that provide the volumes of pods, and the tasks that look after local volumes."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The actions of one pod, one task each. An action that is still running is not started again."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/kubelet/lifecycle/predicate.go, pkg/kubelet/sysctl.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any

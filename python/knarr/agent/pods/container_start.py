@@ -1,7 +1,5 @@
 """Starts a container: pulls its image, and creates its log directory, hosts file and termination message file."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import AbstractContextManager, nullcontext, suppress
@@ -44,6 +42,7 @@ from .podspec import (
 from .redaction import Redactor
 from .resources import container_huge_pages
 from .security import sandbox_security, with_groups
+lazy from ..server.logs import last_lines
 
 if TYPE_CHECKING:
     from . import v1
@@ -385,8 +384,6 @@ def read_termination_message(facts: NodeFacts, pod: v1.Pod, container: Container
 
 
 def _read_log_tail(path: Path) -> str:
-    from ..server.logs import last_lines
-
     try:
         text = b"".join(last_lines(path, FALLBACK_LINES_MAX))
     except OSError:

@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/kubelet/kubelet_pods.go (makeEnvironmentVariables), pkg/kubelet/envvars, pkg/fieldpath.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

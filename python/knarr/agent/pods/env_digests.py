@@ -1,8 +1,6 @@
 """Digests of the ConfigMaps and Secrets that a container's variables came from. `knarr why` uses the digests to tell
 when the variables are out of date."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import defaultdict

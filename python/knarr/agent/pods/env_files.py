@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/kubelet/util/env/env_util.go.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The pod conditions of the release gate, which keeps a new pod unready until its ports answer. Pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from knarr.conventions.release_gate import ANSWERING

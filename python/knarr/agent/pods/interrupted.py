@@ -7,8 +7,6 @@ whose postStart hook is unfinished.
 Many programs exit with 0 on SIGTERM. Without the shutdown record, a Job that was interrupted would count as complete.
 """
 
-from __future__ import annotations
-
 import logging
 import signal
 from collections.abc import Iterable

@@ -6,8 +6,6 @@ container stays in Waiting, and its status gives the reason.
 Source: pkg/security/apparmor, resolveRecursiveReadOnly in pkg/kubelet/kubelet_pods.go.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The node's limits on the size of a pod. The API accepts a larger pod, but its containers do not start."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 

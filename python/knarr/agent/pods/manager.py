@@ -7,8 +7,6 @@ memory. A pod that does not fit is parked: only its name is kept, and the Pod is
      +----> parked and waiting ----fits now, or is being deleted----> worker
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The observed state of one pod on this node, as a value. It is the input of `step` and `status`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache

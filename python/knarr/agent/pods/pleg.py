@@ -4,8 +4,6 @@ When an event reports that a container has ended, that container is checked, and
 complete list follows every LIST_SECONDS, or every second if the runtime sends no events.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

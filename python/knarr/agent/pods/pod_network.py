@@ -1,7 +1,5 @@
 """Reads a pod's network namespace from the host."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from pathlib import Path

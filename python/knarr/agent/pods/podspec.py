@@ -5,8 +5,6 @@ Labels and annotations are the same as kubelet's, so that crictl and log collect
 pkg/kubelet/network/dns/dns.go, kubelet_pods.go.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import json

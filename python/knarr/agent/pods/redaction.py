@@ -7,8 +7,6 @@ Events, statuses and logs have more readers than Secrets. Two rules apply:
 - The values that the container's variables get from Secrets are masked, whole or in part, and as Go quotes them.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -4,8 +4,6 @@ Node authorization allows a node to read only single objects that its pods use. 
 pods that use the object share that watch, and the watch ends when the last of these pods is gone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

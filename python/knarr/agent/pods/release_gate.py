@@ -3,8 +3,6 @@
 conventions/release_gate.py has the protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -9,8 +9,6 @@ are read from the pod's status. Source: Kubernetes, pkg/kubelet/allocation/alloc
 kuberuntime_manager.go (computePodResizeAction).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

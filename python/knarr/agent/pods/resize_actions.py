@@ -1,7 +1,5 @@
 """Resizes one pod: requests resources from the node and applies them. The module `resize` makes the decisions."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Mapping

@@ -10,8 +10,6 @@ disk before the first kill, so an agent that restarts at any point finds either 
 Source: Kubernetes, pkg/api/v1/pod/util.go (ContainerShouldRestart), pkg/kubelet/container/helpers.go.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from knarr.kits.objects import is_terminating

@@ -1,7 +1,5 @@
 """Effective security context of sandboxes and containers. Pure. Source: pkg/securitycontext, kuberuntime."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING

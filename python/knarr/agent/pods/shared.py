@@ -1,7 +1,5 @@
 """The objects that all workers of a node share."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from dataclasses import dataclass

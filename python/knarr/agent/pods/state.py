@@ -1,7 +1,5 @@
 """The agent's in-memory state of one pod. `actions.py` changes this state, and `worker.py` decides when."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ Source: Kubernetes, pkg/kubelet/kubelet_pods.go (getPhase, convertToAPIContainer
 pkg/kubelet/status/generate.go (conditions).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Sends each pod's newest status to the API as a small patch, one request at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

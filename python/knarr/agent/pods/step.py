@@ -17,8 +17,6 @@ which the decision changes by itself.
 Source: Kubernetes, kuberuntime_manager.go (computePodActions, doBackOff), pkg/kubelet/pod_workers.go.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

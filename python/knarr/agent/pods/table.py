@@ -1,7 +1,5 @@
 """The pods that are bound to this node. The pod manager writes this table, and other parts read it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

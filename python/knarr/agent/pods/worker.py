@@ -3,8 +3,6 @@
 The worker decides nothing itself. Whenever an action ends, it calls `step` again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

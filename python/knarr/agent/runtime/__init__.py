@@ -8,8 +8,6 @@ Times are integers, nanoseconds since the epoch, and 0 means "not yet", as in th
 The order of released fields is part of the public API, so add new fields after a `KW_ONLY` marker.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import KW_ONLY, dataclass, field

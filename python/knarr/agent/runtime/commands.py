@@ -8,8 +8,6 @@ The timeout counts from the command's start, so that a stalled runtime fails no 
 process belongs to a request. So a container's commands start one after another, and each claims what started after it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine

@@ -1,7 +1,5 @@
 """Reads the progress of a pull from containerd's own API, because the CRI reports none."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from typing import Any

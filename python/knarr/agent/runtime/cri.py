@@ -4,8 +4,6 @@ containerd 1.6 has no GetContainerEvents, so its own event service is used to le
 runtime has neither, `events()` ends at once, and the caller lists the containers once a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

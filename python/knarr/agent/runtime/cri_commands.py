@@ -4,8 +4,6 @@ containerd's events name each command, even one that has ended and left a child 
 of other runtimes are searched among the host's processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -5,8 +5,6 @@ stream, which gRPC reads only on request. Commands run concurrently, but their r
 control keeps the waiting responses in the runtime.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Makes the runtimes' files safe against a power cut."""
 
-from __future__ import annotations
-
 import ctypes
 import json
 import logging

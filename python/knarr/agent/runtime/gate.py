@@ -1,7 +1,5 @@
 """Holds back calls to a runtime while the runtime restarts, and reports when a pod has failed to start."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress

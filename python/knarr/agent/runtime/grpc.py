@@ -1,7 +1,5 @@
 """gRPC calls whose errors are RuntimeCallErrors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import grpc

@@ -7,8 +7,6 @@ they are stopped, or until the pod's annotations say so: `knarr.dev/exit-code` s
 annotations `knarr.dev/cpu` and `knarr.dev/memory` set other amounts; these may change while it runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import itertools

@@ -1,7 +1,5 @@
 """Chooses among the names of an image. A runtime may report any of them, even a name that only another pod uses."""
 
-from __future__ import annotations
-
 from knarr.kits.text.image_references import full_name
 
 from . import Image

@@ -3,8 +3,6 @@
 Source of the names: Kubernetes, pkg/kubelet/kuberuntime/instrumented_services.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, cast

@@ -4,8 +4,6 @@ Runtimes report downloads only in steps of up to 1 MiB, which can take very long
 pull, this module asks the kernel whether the runtime's connections still receive data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Sequence

@@ -1,7 +1,5 @@
 """Starts and removes a test pod, so that the agent can distinguish a broken node from a user's broken pod."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -7,8 +7,6 @@ user may access the path's subresource of `nodes`. Answers are cached as long as
 Source: Kubernetes, pkg/kubelet/server/auth.go, server.go (InstallAuthFilter), pkg/kubelet/apis/config/v1beta1.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import time

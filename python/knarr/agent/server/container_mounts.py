@@ -1,8 +1,6 @@
 """Examines the mounts that a running container really has, through /proc/PID/root. All functions block, perhaps for
 ever, and raise OSError."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,26 +1,23 @@
 """Passes the node server's requests from the core's threads to the agent's event loop, and returns the responses."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from knarr.kits.response_stream import CLIENT_CHECK_SECONDS, write_stream
 from knarr.kits.shares import TENANT
 from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
 from knarr.kits.ticks import until_tick
+lazy from knarr._core import NodeServer
+lazy from knarr.network.service_proxy.health import HealthPorts
 
 from ..config import AgentConfig
 from ..errors import AgentError
 from .access import Access, UserInfo
 from .handlers import Handlers, Response, StreamResponse, Upgrade
 from .shares import StreamShares, pod_namespace, tenant_of
-
-if TYPE_CHECKING:
-    from knarr._core import NodeServer
 
 log = logging.getLogger(__name__)
 
@@ -123,8 +120,6 @@ class NodeApi:
         config = self._config
         if not config.port or config.tls_cert is None or config.tls_key is None or config.client_ca is None:
             return
-        from knarr._core import NodeServer
-
         files = (str(config.tls_cert), str(config.tls_key), str(config.client_ca))
         try:
             server = NodeServer(config.bind, config.port, *files, self._bridge.call)
@@ -156,8 +151,6 @@ class NodeApi:
     async def _serve_healthz(self) -> None:
         """Serve /healthz from the event loop, so that a hanging agent fails the check. Retries until the port is free,
         because a kubelet may be using it."""
-        from knarr.network.service_proxy.health import HealthPorts
-
         async with HealthPorts(status_port=self._config.healthz_port, status_paths=(b"/healthz",)) as ports:
             while not ports.servers:
                 await ports.apply({})

@@ -19,8 +19,6 @@
 Source: Kubernetes, pkg/kubelet/server/server.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -3,13 +3,12 @@
 Links are not followed: a pod that may write to the directory could point one at any file of the host.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import BinaryIO
 from urllib.parse import quote
+lazy import html
 
 from knarr.kits import tree
 
@@ -43,7 +42,5 @@ def _render_listing(directory: int) -> bytes:
         names = sorted(
             os.fsencode(each.name) + (b"/" if each.is_dir(follow_symlinks=False) else b"") for each in entries
         )
-    import html  # Imported lazily: its table of entities takes half a megabyte.
-
     links = (f'<a href="{quote(name)}">{html.escape(name.decode(errors="replace"))}</a>\n' for name in names)
     return f"<pre>\n{''.join(links)}</pre>\n".encode()

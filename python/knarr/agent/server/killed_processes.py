@@ -3,8 +3,6 @@
 No status shows such a kill. The container's cgroup counts the kill, and the kernel's log has the time and the victim.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -6,8 +6,6 @@
 Source: pkg/kubelet/kuberuntime/logs/logs.go, pkg/kubelet/logs/container_log_manager.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import calendar
 import gzip

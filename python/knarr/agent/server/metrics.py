@@ -4,8 +4,6 @@ Source: Kubernetes, pkg/kubelet/metrics/collectors/resource_metrics.go, pkg/kube
 k8s.io/kubelet/pkg/apis/stats/v1alpha1; the names of /metrics/cadvisor are cAdvisor's (metrics/prometheus.go).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal

@@ -1,7 +1,5 @@
 """The node's own /metrics and /configz. The usage of its pods is in `metrics.py`."""
 
-from __future__ import annotations
-
 import collections
 import time
 from collections.abc import Mapping

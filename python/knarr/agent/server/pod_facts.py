@@ -16,8 +16,6 @@ The result maps each pod's uid to:
 | `late` | true if the node has run out of time, so that only `troubles` means anything; otherwise absent |
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

@@ -1,8 +1,6 @@
 """Tests the DNS settings of a running pod. Queries go only to the cluster's DNS server and to those of the host.
 All functions block."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -2,8 +2,6 @@
 settings.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import select
@@ -27,9 +25,9 @@ from ..pods.podspec import NodeFacts
 from .container_mounts import NetworkCheck, RunningContainer
 from .pod_facts import mounts_token
 from .pod_names import SearchDomains, find_unresolved_service
+lazy from ..node.networking import Networking
 
 if TYPE_CHECKING:
-    from ..node.networking import Networking
     from ..pods import v1
 
 API_PORT: Final = 443

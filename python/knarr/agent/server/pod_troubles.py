@@ -4,8 +4,6 @@ A mount can hang for ever. So each pod is examined in a thread that can be aband
 a pod.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -3,8 +3,6 @@
 The API server sends the requests of all users with one certificate, so shares are counted by the pod's namespace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from typing import Final, Protocol
 

@@ -5,8 +5,6 @@ the runtime makes for the image's VOLUMEs. Programs also keep caches and generat
 certain only for a file that is named like a database file. All functions block.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

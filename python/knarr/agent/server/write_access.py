@@ -1,8 +1,6 @@
 """Checks whether the processes of a container can write anything in a directory. The check reads the permissions, and
 writes nothing. All functions block, and raise OSError."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections import deque

@@ -1,7 +1,5 @@
 """Which of the host's user and group ids a pod may get."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The range is recorded only in a label of the sandbox, so the range stays reserve
 file's owner depends on the range, because volumes are idmapped mounts.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextlib import AbstractContextManager, nullcontext

@@ -4,8 +4,6 @@ runc needs this access only while it starts a container. During the start, an AC
 Before that, all entries beside the path lose their world permissions, so that the user can reach nothing else.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shlex

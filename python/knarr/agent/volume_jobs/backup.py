@@ -10,8 +10,6 @@ memory, and stores only those that the result names. So a repository never has a
 leaves none behind.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging
@@ -21,7 +19,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.conventions.volume_backups import Consistency
 from knarr.kits import restic
@@ -37,9 +35,7 @@ from . import changes, pod_options
 from .job import Job, JobError
 from .node import Node
 from .unread_files import UnreadFiles
-
-if TYPE_CHECKING:
-    from . import messages
+lazy from . import messages
 
 log = logging.getLogger(__name__)
 

@@ -7,8 +7,6 @@ sync, which cleans all pages. Every file that is written after the sync counts a
 A pod may change the tree meanwhile. Everything here blocks, and raises OSError.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import stat

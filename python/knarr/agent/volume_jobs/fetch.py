@@ -1,14 +1,12 @@
 """Restores a backup into an entry of the bin. A later job installs that entry as the volume."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import stat
 import subprocess
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.kits import restic, tree
 from knarr.kits.text.byte_sizes import format_bytes
@@ -17,9 +15,7 @@ from ..volumes import in_disk_thread
 from . import changes
 from .job import Job, JobError
 from .node import Node
-
-if TYPE_CHECKING:
-    from . import messages
+lazy from . import messages
 
 SPARSE_SINCE: Final = (0, 15)
 SPARSE_FILE_BYTES_MIN: Final = 1 << 20

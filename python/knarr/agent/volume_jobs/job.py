@@ -6,19 +6,16 @@ The response to the master's request is a stream of JSON lines: `progress`, `con
     restic or rsync --loopback--> agent --loopback--> node server <--TLS-- master
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.kits.tasks import TaskSet
 
-if TYPE_CHECKING:
-    from .messages import Message
+lazy from .messages import Message
 
 RELAY_BYTES: Final = 256 << 10
 _ACCEPTED: Final = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: knarr-channel\r\n\r\n"

@@ -3,8 +3,6 @@
 A job ends when its master disconnects. If the master is only slow, the job waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

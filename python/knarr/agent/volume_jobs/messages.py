@@ -4,8 +4,6 @@ The two may run different releases, so no key may be renamed, and a new key must
 imports this module.
 """
 
-from __future__ import annotations
-
 from typing import NotRequired, TypedDict
 
 from knarr.conventions.bin_space import Disk

@@ -1,7 +1,5 @@
 """The parts of the agent that jobs work with."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager

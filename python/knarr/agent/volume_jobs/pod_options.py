@@ -1,7 +1,5 @@
 """Reads the annotations that control the backup of a pod's volumes, and runs the pod's backup hook."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

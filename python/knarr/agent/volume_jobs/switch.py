@@ -1,17 +1,12 @@
 """The short jobs that switch a volume to another directory. Each job is idempotent."""
 
-from __future__ import annotations
-
 from functools import partial
-from typing import TYPE_CHECKING
 
 from ..local_volumes import Record
 from ..volumes import in_disk_thread
 from .job import Job, JobError
 from .node import Node
-
-if TYPE_CHECKING:
-    from . import messages
+lazy from . import messages
 
 
 async def hold(node: Node, job: Job[messages.HoldRequest]) -> messages.HoldResult:

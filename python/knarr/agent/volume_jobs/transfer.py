@@ -4,8 +4,6 @@ The sending node runs rsync's daemon on a channel, read-only and confined to tha
 channel to a channel of the receiving node.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re
@@ -13,7 +11,7 @@ import tempfile
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.kits.system.paths import find_program
 from knarr.kits.system.programs import run_program
@@ -23,9 +21,7 @@ from ..volumes import in_disk_thread
 from . import changes
 from .job import Job, JobError
 from .node import Node
-
-if TYPE_CHECKING:
-    from . import messages
+lazy from . import messages
 
 OPTIONS: Final = (
     *("--archive", "--hard-links", "--acls", "--xattrs", "--sparse", "--numeric-ids", "--one-file-system"),

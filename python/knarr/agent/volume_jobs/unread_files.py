@@ -3,8 +3,6 @@
 restic's error messages do not always tell, because old versions report some errors without a cause.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import json

@@ -4,8 +4,6 @@ Knows the pod's spec and the objects that it uses, as values. Does not know the 
 has a class. The pod's worker uses only `PodVolumes`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Collection, Mapping, Sequence

@@ -8,8 +8,6 @@ This is Kubernetes' layout (pkg/volume/util/atomic_writer.go), because programs 
 in the volume is trusted: a power cut may have left it half-written, and a privileged container can write there.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import time

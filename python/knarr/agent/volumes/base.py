@@ -1,7 +1,5 @@
 """The common parts of all volumes: their base class and its inputs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import KW_ONLY, dataclass

@@ -3,8 +3,6 @@
 The directory of a `local-path` volume is created at its first use, and never again; see local_volumes.py.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """configMap and secret: one file per key. Source: MakePayload in pkg/volume/configmap and pkg/volume/secret."""
 
-from __future__ import annotations
-
 from binascii import a2b_base64
 from collections.abc import Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Keeps the work on a pod's files off the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Executor

@@ -1,7 +1,5 @@
 """downwardAPI: the pod's fields and its containers' resources, as files. Source: pkg/volume/downwardapi."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """emptyDir: a folder, tmpfs or hugetlbfs that lives as long as the pod. Source: pkg/volume/emptydir."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Volumes with atomically updated files from API objects: configMap, secret, downwardAPI and projected."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Iterable, Mapping

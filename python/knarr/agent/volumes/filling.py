@@ -6,8 +6,6 @@ at any step. Another container may write to the volume meanwhile, so no link in 
 overwritten. All functions block.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

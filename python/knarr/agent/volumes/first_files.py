@@ -1,7 +1,5 @@
 """Fills a container's empty volumes with files from its image or from the previous pod, if the pod asks for that."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
@@ -23,6 +21,7 @@ from .claim import Claim
 from .disk_queue import DiskQueue
 from .empty_dir import EmptyDir
 from .errors import VolumeError
+lazy from . import filling
 
 if TYPE_CHECKING:
     from ..pods import v1
@@ -55,8 +54,6 @@ async def fill_volumes(
 async def _fill(
     context: Context, volume: Claim | EmptyDir, mount_path: str, container: str, image_id: str, disk: DiskQueue
 ) -> None:
-    from . import filling  # Most nodes never need this module.
-
     if isinstance(volume, Claim):
         await disk.run(volume.verify)
     path = await disk.run(volume.path.resolve)

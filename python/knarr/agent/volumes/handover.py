@@ -7,8 +7,6 @@ The files are moved after the container has stopped, so a database's files are c
 the files are saved.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import logging
@@ -28,11 +26,12 @@ from knarr.kits.system.presence import glob, is_dir
 
 from ..errors import AgentError
 from .disk_queue import in_disk_thread
+lazy from ..images.store import ImageStore
+lazy from ..runtime import Container
+lazy from . import filling
 
 if TYPE_CHECKING:
-    from ..images.store import ImageStore
     from ..pods import v1
-    from ..runtime import Container
 
 log = logging.getLogger(__name__)
 
@@ -77,8 +76,6 @@ async def hand_over(
 
 def set_aside(source: Path, entry: Path) -> None:
     """Save a directory as a handover entry, which appears with all its files or not at all. Blocks. Raises OSError."""
-    from . import filling  # Most nodes never need this module.
-
     partial_entry = entry.with_suffix(".new")
     make_directory(entry.parent.parent, 0o700)
     make_directory(entry.parent, 0o700)
@@ -103,8 +100,6 @@ def set_aside(source: Path, entry: Path) -> None:
 
 def take_over(volume: Path, entry: Path) -> None:
     """Move an entry's files into an empty volume. Blocks. Raises OSError."""
-    from . import filling
-
     if not is_dir(entry):
         return
     if is_dir(entry / FILES) and not filling.needs_filling(volume):

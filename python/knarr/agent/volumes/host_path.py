@@ -1,7 +1,5 @@
 """hostPath: a path of the node, checked or created according to its type. Source: pkg/volume/hostpath."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ The agent mounts them itself, because containerd 1.x and Docker cannot. The imag
 that mounts it starts, and the pod keeps that version for its whole life.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial

@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/volume/metrics_statfs.go, and the names of the plugins in pkg/volume.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

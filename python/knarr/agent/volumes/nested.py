@@ -3,8 +3,6 @@
 Source: pkg/volume/util/nested_volumes.go.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

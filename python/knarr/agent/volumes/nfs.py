@@ -1,7 +1,5 @@
 """nfs: an export of an NFS server, mounted for one pod by the host's `mount.nfs`. Source: pkg/volume/nfs/nfs.go."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """fsGroup: gives a volume's files to the pod's group. Source: pkg/volume/volume_linux.go."""
 
-from __future__ import annotations
-
 import logging
 import os
 import stat

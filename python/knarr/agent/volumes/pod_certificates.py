@@ -7,8 +7,6 @@
 A key is only in memory and in the pod's tmpfs. Source: Kubernetes, pkg/kubelet/podcertificate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import math
@@ -32,6 +30,7 @@ from knarr.kits.shares import FairThreads
 from knarr.kits.tasks import Backoff, TaskSet
 from knarr.kits.text.gofmt import quoted
 from knarr.kits.text.timestamps import seconds_or_zero
+lazy from knarr.kits.crypto.certificates import make_key_and_request  # loads OpenSSL
 
 from .errors import VolumeError
 
@@ -218,8 +217,6 @@ class PodCertificates:
 
 
 def _generate_key(key_type: str) -> tuple[bytes, bytes]:
-    from knarr.kits.crypto.certificates import make_key_and_request  # loads OpenSSL
-
     return make_key_and_request(key_type)
 
 

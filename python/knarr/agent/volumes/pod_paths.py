@@ -7,8 +7,6 @@ Containers get the volume's own path. Remove a pod's directory only with `tree.r
 All functions block, and raise OSError.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Source: pkg/volume/projected/projected.go, collectData.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from functools import cache

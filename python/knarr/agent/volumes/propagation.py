@@ -4,8 +4,6 @@ kubelet makes its whole directory a shared mount. Here only the volumes that nee
 mount is in the pod's directory, so it is removed with the pod.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

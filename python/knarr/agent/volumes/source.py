@@ -1,7 +1,5 @@
 """Where a volume's files come from. Has only the facts that are needed to examine a running container."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ link later has no effect. Source: pkg/volume/util/subpath/subpath_linux.go.
 The messages do not quote the path, because subPathExpr may have put a Secret's value into it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/kubelet/clustertrustbundle.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress

@@ -1,7 +1,5 @@
 """HorizontalPodAutoscalerSpec of autoscaling/v2: the scale target, metrics and scaling behavior."""
 
-from __future__ import annotations
-
 from knarr.api._shared.shorthands import fail_at, if_present, non_negative
 from knarr.declare import AGE, NAME, Column, TypeRules, native_default, set_to
 from knarr.declare.json import Node

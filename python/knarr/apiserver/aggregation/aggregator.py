@@ -1,8 +1,6 @@
 """Follows the APIServices in the store. Each APIService that names a Service gets a monitor. The other APIServices are
 local, and the leader keeps them in sync with the served kinds."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field

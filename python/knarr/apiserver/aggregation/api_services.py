@@ -3,8 +3,6 @@
 Source: kube-aggregator `pkg/controllers/status`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ They are validated before they are merged, because one malformed entry would mak
 document. Source: kube-aggregator `pkg/apiserver/handler_discovery.go`, `pkg/controllers/{openapi,openapiv3}`.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable

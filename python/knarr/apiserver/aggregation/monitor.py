@@ -4,8 +4,6 @@ Every master runs this check, because each master needs the server's documents. 
 Available. Each APIService has its own thread, so that a hanging server does not delay the checks of other servers.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import threading

@@ -3,8 +3,6 @@
 Source: kube-aggregator `pkg/controllers/autoregister`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import threading

@@ -1,7 +1,5 @@
 """The backends of the audit log. The core writes the events into a queue for each one, and a thread delivers them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -9,6 +7,7 @@ from knarr import _core
 from knarr.apiserver.audit.backend import Backend
 from knarr.apiserver.audit.log_file import LogFile
 from knarr.apiserver.registry import Registry
+lazy from knarr.apiserver.audit.webhook import Webhook  # loads the HTTP client
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,8 +25,6 @@ def start(registry: Registry, options: AuditOptions) -> list[Backend]:
     """Audit the server's requests from now on."""
     backends = [] if options.log is None else [Backend("log", options.log, options.state_dir)]
     if options.webhook:
-        from knarr.apiserver.audit.webhook import Webhook  # loads the HTTP client
-
         backends.append(Backend("webhook", Webhook(options.webhook, options.webhook_file), options.state_dir))
     queues = [each.queue for each in backends]
     _core.start_audit(registry.gateway, registry.machinery, options.policy.encode(), queues)

@@ -1,7 +1,5 @@
 """Delivers audit events from a queue to a sink. If the sink keeps failing, the queue fills up and drops new events."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

@@ -4,8 +4,6 @@ A killed server cannot say what it loses. So a file exists while a backend runs,
 when all events were delivered. A start that finds the file has found a gap.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import time

@@ -1,7 +1,5 @@
 """The audit log's file, rotated as by kube-apiserver: `audit.log` becomes `audit-2026-01-31T23-59-59.999.log`."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Posts audit events to a webhook, as an audit.k8s.io/v1 EventList."""
 
-from __future__ import annotations
-
 from typing import Final
 from urllib.parse import urlsplit
 

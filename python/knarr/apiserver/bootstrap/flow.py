@@ -1,7 +1,5 @@
 """A cluster's initial priority levels and FlowSchemas. Both are the same as in Kubernetes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

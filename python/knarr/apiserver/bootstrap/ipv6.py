@@ -1,7 +1,5 @@
 """Puts the IPv6 ranges of a server's options into the store, unless the cluster already has other ranges."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Creates and restores the bootstrap objects, with ordinary requests of the server's own user."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """The objects of the optional components `local-path` and `metrics`. They exist only while the component is enabled."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

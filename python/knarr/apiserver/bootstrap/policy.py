@@ -7,8 +7,6 @@ role NAME [LABEL=VALUE ...] [<- LABEL=VALUE]     a ClusterRole, or NAMESPACE/NAM
 bind NAME KIND:ROLE SUBJECT ...                  SUBJECT: User:NAME, Group:NAME, ServiceAccount:NAMESPACE/NAME
 """
 
-from __future__ import annotations
-
 import json
 
 from knarr.kits.objects import Object

@@ -5,8 +5,6 @@ been missing at two checks in a row, so that `kubectl replace --force` can put i
 exist are never changed here.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Iterable, Mapping

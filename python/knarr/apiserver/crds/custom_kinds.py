@@ -4,12 +4,11 @@ free, and its status.
 Source: apiextensions-apiserver `pkg/apiserver/customresource_handler.go`, `pkg/controller/{status,establish}`.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
+lazy import ssl
 
 from knarr.apiserver.discovery import version_rank
 from knarr.declare import AGE, NAME, Column, Kind, steps
@@ -89,8 +88,6 @@ def has_invalid_ca_bundle(definition: Mapping[str, Any]) -> bool:
 
 
 def _is_certificate(pem: str) -> bool:
-    import ssl  # Imported late, because most servers never need it.
-
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
     except ssl.SSLError, ValueError:

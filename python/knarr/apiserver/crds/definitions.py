@@ -6,8 +6,6 @@ objects of a deleted definition. `custom_kinds.py` decides which kinds a definit
 The thread that follows the definitions also tells the aggregator to read changed APIServices.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

@@ -1,7 +1,5 @@
 """`EncryptionManager`: one master's part in the encryption of Secrets."""
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

@@ -13,8 +13,6 @@ twice: once while the handover exists, and again after the handover has ended. E
 so it is simply repeated after a crash.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields

@@ -6,8 +6,6 @@ of the same name may have had another owner. In a tenant's namespace, the user s
 was handed over to the tenant.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Says which times a history covers. `state` is the result of `_core.History.state`. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

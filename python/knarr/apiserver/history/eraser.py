@@ -1,7 +1,5 @@
 """`Eraser`: removes the earlier versions of erased objects from all files of one master."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

@@ -1,7 +1,5 @@
 """The handlers that erase an object's history, and find out what is left of it on each master."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

@@ -8,19 +8,15 @@ the other master may still be copying. Also, a master's history ends at its last
 have followed that change, the master can supply the range only after the next recorded change.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from knarr.kits.objects import Object
 from knarr.kits.ticks import until_tick
-
-if TYPE_CHECKING:
-    from knarr import _core
+lazy from knarr import _core
 
 log = logging.getLogger("knarr.apiserver")
 

@@ -1,7 +1,5 @@
 """The handlers of the routes in routes/history.py. docs/reference/history-api.md describes the requests."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -5,8 +5,6 @@ history lacks the hand-over itself, the oldest known version that names the tena
 earlier than the hand-over.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Final

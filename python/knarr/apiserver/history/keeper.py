@@ -1,7 +1,5 @@
 """`HistoryKeeper`: starts and stops a master's history as the cluster's settings say."""
 
-from __future__ import annotations
-
 import functools
 import logging
 import threading
@@ -9,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr import _core
 from knarr.apiserver.history.eraser import Eraser
@@ -20,9 +18,9 @@ from knarr.kits.objects import Object
 from knarr.kits.prometheus import gauge, render_text
 from knarr.kits.system.paths import make_directory
 from knarr.kits.system.presence import glob, is_dir
-
-if TYPE_CHECKING:
-    from knarr.apiserver.history.filling import Filler
+lazy from knarr.apiserver.history.coverage import describe_coverage
+lazy from knarr.apiserver.history.filling import Filler
+lazy from knarr.apiserver.history.peers import fetch_piece
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -102,9 +100,6 @@ class HistoryKeeper:
             eraser.look()
         if self._history is None or self._filler is not None or not self._peers():
             return
-        from knarr.apiserver.history.filling import Filler
-        from knarr.apiserver.history.peers import fetch_piece
-
         with self._lock:
             if self._history is not None and self._options is not None:
                 fetch = functools.partial(fetch_piece, self._store, self._pki_dir, self._options.keep_seconds)
@@ -116,8 +111,6 @@ class HistoryKeeper:
         history, filler = self._history, self._filler
         if history is None:
             return {"enabled": False, "problem": self._move_problem, "setAside": self._earlier_histories()}
-        from knarr.apiserver.history.coverage import describe_coverage
-
         state = history.state()
         return {
             "enabled": True,

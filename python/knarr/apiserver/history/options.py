@@ -1,7 +1,5 @@
 """The settings of a master's history, and the paths of its routes."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

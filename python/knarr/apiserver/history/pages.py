@@ -1,13 +1,11 @@
 """Reads one page of the changes that a user may see, and encodes it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import groupby
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr import codec
 from knarr.apiserver.history.access import READ_HISTORY, Access, Right
@@ -16,9 +14,7 @@ from knarr.apiserver.history.secrets import SECRETS, hide_values
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_micro_time
-
-if TYPE_CHECKING:
-    from knarr import _core
+lazy from knarr import _core
 
 PAGE_BYTES_MAX: Final = 8 << 20
 SCAN_SECONDS_MAX: Final = 1.0  # After this time, the scan stops and returns a short page.

@@ -1,9 +1,7 @@
 """Parses a path below `/knarr/v1/history/at/WHEN`: which object or list it names, and which revision WHEN means."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from knarr.apiserver.history.access import Right, home_of
 from knarr.apiserver.history.coverage import STALE
@@ -11,9 +9,7 @@ from knarr.apiserver.history.query import is_whole_number, parse_seconds
 from knarr.errors import StatusError, qualified
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
-
-if TYPE_CHECKING:
-    from knarr import _core
+lazy from knarr import _core
 
 CLOCK_SKEW_SECONDS_MAX: Final = 300  # A client's "now" may be this far ahead.
 _NAMESPACE_SUBRESOURCES: Final = ("status", "finalize")

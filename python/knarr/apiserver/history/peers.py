@@ -1,7 +1,5 @@
 """Asks other masters for pieces of their history, and to finish erasures."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Parses the parameters of requests for the history. Each function raises StatusError (400). No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass

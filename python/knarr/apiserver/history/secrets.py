@@ -1,7 +1,5 @@
 """Removes the values from Secrets. Annotations count as values, because tools keep copies of the data there. No I/O."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kits.objects import Object

@@ -4,8 +4,6 @@ This limit is for memory. kits/cpu_share.py limits only CPU time: it delays a te
 memory is already free.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

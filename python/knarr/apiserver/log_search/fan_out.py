@@ -3,8 +3,6 @@
 A node is read only when its previous lines have been passed on, so memory does not grow with the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

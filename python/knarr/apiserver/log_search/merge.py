@@ -1,7 +1,5 @@
 """Merges the lines of several nodes by time, and keeps the last ones. No I/O."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Lists the nodes that store logs, and sends a request to one of them."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

@@ -8,8 +8,6 @@
 Empty lines keep the connection alive. A node's end record has no `partial`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

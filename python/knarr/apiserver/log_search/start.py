@@ -1,7 +1,5 @@
 """Chooses where an authorized query is executed."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 
@@ -11,6 +9,7 @@ from knarr.apiserver.log_search.fan_out import NODES_MAX, FanOut
 from knarr.apiserver.log_search.nodes import NodeList, stream_node_response
 from knarr.errors import StatusError
 from knarr.logs.query import LogQuery
+lazy from knarr.apiserver.log_search import victorialogs
 
 _WEIGHT_MIN: Final = 32
 """The minimum weight of a search in the stream limits, in nodes."""
@@ -22,8 +21,6 @@ _response = partial(StreamedResponse, "log searches", "application/x-ndjson", ke
 def start(context: RouteContext, query: LogQuery) -> StreamedResponse:
     """Start a search in the external store if there is one, otherwise on the nodes. Raises StatusError."""
     if context.logs.store is not None:
-        from knarr.apiserver.log_search import victorialogs
-
         chunks = victorialogs.search(context.logs.store, query, _nodes_without_store(context, query))
         return _response(chunks=chunks, weight=_WEIGHT_MIN)
     nodes = NodeList(context.local, query.node)

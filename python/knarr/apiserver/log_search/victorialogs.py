@@ -4,8 +4,6 @@ VictoriaLogs only preselects rows. Each row then passes the filter that a node w
 Rows are fetched in pages, so memory stays flat, and a slow client holds no query open.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

@@ -1,8 +1,6 @@
 """Checks a part of an OpenAPI document before it is joined with the others. Clients reject the whole document if they
 cannot read one schema. Source: kube-openapi `pkg/util/proto/document.go`."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ OpenAPI v2 is less expressive than v3, and kubectl would misread some constructs
 cannot express. Source: apiextensions-apiserver `pkg/controller/openapi/{builder,v2}`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from typing import Any, Final

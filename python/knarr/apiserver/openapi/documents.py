@@ -6,8 +6,6 @@ it has been built; only the bytes stay in memory. The format is that of kube-api
 test compares the schemas with it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

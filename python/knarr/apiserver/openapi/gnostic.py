@@ -5,8 +5,6 @@ JSON, and the table maps the keys of each message to its fields. Extensions (`x-
 text; JSON is valid YAML, except for a few characters.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import struct

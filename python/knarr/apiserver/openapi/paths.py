@@ -1,7 +1,5 @@
 """The paths of an OpenAPI document: every operation of the declared kinds, in the format of v2 or v3."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Cold routes, one file each: requests that are rare enough to be handled in Python. `all_routes` returns them."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 

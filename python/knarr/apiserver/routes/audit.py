@@ -1,7 +1,5 @@
 """/knarr/v1/audit: the state of this master's audit backends, for `knarr status`."""
 
-from __future__ import annotations
-
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response, answer
 

@@ -3,8 +3,6 @@
 Source: kubernetes `pkg/registry/core/componentstatus`.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """/statusz and /flagz: this master's uptime, version and settings."""
 
-from __future__ import annotations
-
 from knarr import codec
 from knarr.apiserver import debug_pages
 from knarr.apiserver.context import BuiltInRoute, RouteContext

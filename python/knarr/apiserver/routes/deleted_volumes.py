@@ -11,13 +11,11 @@ An earlier namespace of the same name may have had another owner. So only a user
 namespaces also gets the claims that the request does not name.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr import codec
 from knarr.apiserver.context import BuiltInRoute, RouteContext
@@ -27,9 +25,7 @@ from knarr.conventions.volume_checks import DELETED_PATH, DeletedVolume
 from knarr.errors import BadRequest, NotFound, StatusError
 from knarr.kits.objects import Object, annotations_of, at, is_ready, name_of
 from knarr.kits.text.timestamps import seconds_or_zero
-
-if TYPE_CHECKING:
-    from knarr import _core
+lazy from knarr import _core
 
 _CLAIMS: Final = "persistentvolumeclaims"
 _BIN_ENTRIES: Final = "knarr.dev/bin-entries"

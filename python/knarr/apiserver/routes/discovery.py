@@ -4,8 +4,6 @@ The documents are built once, and again when the kinds or APIServices change. In
 path of a group or version without kinds returns NotFound, like any other unknown path.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from knarr.apiserver import discovery

@@ -1,8 +1,6 @@
 """/knarr/v1/encryption: the state of the encryption of Secrets. POST to enable or rotate begins a change, which the
 masters then carry out by themselves. For administrators, and for the command line on a master."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

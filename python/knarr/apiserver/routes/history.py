@@ -1,8 +1,6 @@
 """/knarr/v1/history: who changed what, and the objects of the past. The handlers are in `apiserver/history`, and are
 imported late, because an idle server needs none of them."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 
@@ -12,31 +10,24 @@ from knarr.apiserver.history.options import ERASURES_PATH, EXPORT_PATH, PATH
 from knarr.apiserver.http import Reads, Request, Response, StreamedResponse, answer
 from knarr.apiserver.routes import discovery, openapi
 from knarr.errors import StatusError
+lazy from knarr.apiserver.history import erasing, handlers, past
 
 _PAST = PATH + "/at/{when}/{path...}"
 
 
 def list_changes(context: RouteContext, request: Request) -> Response:
-    from knarr.apiserver.history import handlers
-
     return handlers.list_changes(context, request)
 
 
 def erase(context: RouteContext, request: Request) -> Response:
-    from knarr.apiserver.history import erasing
-
     return erasing.erase(context, request)
 
 
 def finish_erasures(context: RouteContext, request: Request) -> Response:
-    from knarr.apiserver.history import erasing
-
     return erasing.finish_erasures(context, request)
 
 
 def export(context: RouteContext, request: Request) -> Response:
-    from knarr.apiserver.history import handlers
-
     return handlers.export(context, request)
 
 
@@ -45,8 +36,6 @@ def get_status(context: RouteContext, request: Request) -> Response:
 
 
 def read_past(context: RouteContext, request: Request) -> Response | StreamedResponse:
-    from knarr.apiserver.history import handlers, past
-
     path = request.params["path"]
     if target := past.parse_target(path):
         return handlers.read_past(context, request, target)

@@ -16,8 +16,6 @@ The response maps each container's name to its `image`, and to the nodes' `repor
 `isListed` marks a loaded image, which nodes copy from each other. `isLoaded` says that `loadedName` has applied.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -11,8 +11,6 @@ same name, one is refused, even at different masters. A host with a token for no
 When a name passes to a new host, the previous host loses its access (apiserver/hosts.py).
 """
 
-from __future__ import annotations
-
 import base64
 import datetime
 import ipaddress
@@ -21,7 +19,12 @@ import socket
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives.asymmetric import ec
+lazy from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
+lazy from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from knarr.apiserver import hosts, membership
 from knarr.apiserver.bootstrap.ipv6 import read_ranges
@@ -37,10 +40,14 @@ from knarr.kits.objects import Object
 from knarr.kits.system.presence import exists
 from knarr.kits.text.timestamps import parse_time
 from knarr.network.pod_routes.pod_ranges import NAMESPACE, added_ranges
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
-
+lazy from knarr.kits.crypto.certificates import (
+    CertificateSpec,
+    find_ca_for_key,
+    general_names,
+    pem_of,
+    requested_key,
+    sign,
+)
 
 JOIN, CERTIFICATES, LEAVE = "/knarr/v1/join", "/knarr/v1/certificates", "/knarr/v1/leave"
 NODE_PREFIX = "system:node:"
@@ -309,8 +316,6 @@ def validated_csr_keys(
 ) -> dict[str, EllipticCurvePublicKey]:
     """Check that a node may have certificates for this name and address, and return the public keys in its signing
     requests. Raises StatusError."""
-    from knarr.kits.crypto.certificates import requested_key
-
     pki_dir(context)
     requests = body.get("requests")
     files = sorted(spec.file for spec in node_certificate_specs(name, address))
@@ -330,11 +335,6 @@ def sign_certificates(
     context: RouteContext, name: str, address: str, keys: dict[str, EllipticCurvePublicKey], joined: int
 ) -> dict[str, str]:
     """A node's certificates for these keys. Raises StatusError."""
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.hazmat.primitives.serialization import load_pem_private_key
-
-    from knarr.kits.crypto.certificates import find_ca_for_key, pem_of, sign
-
     folder = pki_dir(context)
     key = load_pem_private_key((folder / "ca.key").read_bytes(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
@@ -347,10 +347,6 @@ def sign_certificates(
 def require_unused_identity(context: RouteContext, name: str, address: str, masters: Iterable[str] = ()) -> None:
     """Raises StatusError if a certificate for this name and address could impersonate a master or another node.
     `masters` adds reserved names and addresses to those in this server's certificate."""
-    from cryptography import x509
-
-    from knarr.kits.crypto.certificates import general_names
-
     serving = x509.load_pem_x509_certificate((pki_dir(context) / "apiserver.crt").read_bytes())
     own = serving.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     taken = general_names(each.lower() for each in (*(str(name.value) for name in own), *masters) if each)
@@ -372,8 +368,6 @@ def pki_dir(context: RouteContext) -> Path:
 
 def node_certificate_specs(name: str, address: str, joined: int = 0) -> list[Any]:
     """The contents of a node's certificates: for its agent, its server and its service proxy."""
-    from knarr.kits.crypto.certificates import CertificateSpec
-
     user, host = f"{NODE_PREFIX}{name}", f"{name}:{joined}"
     return [
         CertificateSpec("agent", user, "system:nodes", host=host),

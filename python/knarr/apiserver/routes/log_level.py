@@ -1,7 +1,5 @@
 """PUT /debug/flags/v: sets the log level of this master. As in Kubernetes, RBAC must allow `put` on that path."""
 
-from __future__ import annotations
-
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response
 from knarr.errors import StatusError

@@ -1,7 +1,5 @@
 """/knarr/v1/login: the OIDC providers, as this server sees them. For `knarr status`."""
 
-from __future__ import annotations
-
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response, answer
 

@@ -1,7 +1,5 @@
 """/knarr/v1/logs: searches the stored logs. The parameters are those of `LogQuery`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from knarr.apiserver.context import BuiltInRoute, RouteContext
@@ -10,6 +8,7 @@ from knarr.apiserver.local import ANY_REVISION
 from knarr.errors import StatusError
 from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.logs.query import SEARCH_PATH, LogQuery
+lazy from knarr.apiserver.log_search.start import start
 
 
 def search(context: RouteContext, request: Request) -> StreamedResponse:
@@ -19,8 +18,6 @@ def search(context: RouteContext, request: Request) -> StreamedResponse:
         query = LogQuery.parse(request.query_pairs)
     except ValueError as error:
         raise StatusError.bad_request(str(error)) from None
-    from knarr.apiserver.log_search.start import start  # Imported late: it loads aiohttp, which is rarely needed.
-
     return start(context, _limit_to_namespace_lifetime(context, request.user, query))
 
 

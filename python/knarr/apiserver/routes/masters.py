@@ -1,7 +1,5 @@
 """/knarr/v1/masters: the masters that ought to be running, so that `knarr status` on any host can ask each of them."""
 
-from __future__ import annotations
-
 import re
 
 from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd

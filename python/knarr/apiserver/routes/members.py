@@ -3,8 +3,6 @@
 These are for administrators, and for the command line on a master itself.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 import uuid

@@ -3,8 +3,6 @@
 The gateway does not call these routes while an APIService assigns the group to another server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime

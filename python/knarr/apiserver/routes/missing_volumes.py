@@ -3,8 +3,6 @@
 The verdict needs PersistentVolumes and Nodes. The server reads them, so that the right to get claims is enough.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator
@@ -15,6 +13,10 @@ from knarr.apiserver.local import Local
 from knarr.conventions.volume_checks import MISSING_PATH, MissingVolume
 from knarr.errors import NotFound, StatusError
 from knarr.kits.objects import Object, at, name_of, uid_of
+lazy from knarr.conventions import volume_tasks
+lazy from knarr.conventions.faults import is_lasting
+lazy from knarr.conventions.volume_backups import host_of, is_local_path
+lazy from knarr.conventions.volume_verdicts import MISSING, VolumeFacts, claim_ref, judge_claim
 
 
 def get_missing_volumes(context: RouteContext, request: Request) -> Response:
@@ -25,12 +27,6 @@ def get_missing_volumes(context: RouteContext, request: Request) -> Response:
 
 
 def _find_missing(local: Local, namespace: str) -> Iterator[tuple[str, MissingVolume]]:
-    # These are imported late, because an idle server needs none of them.
-    from knarr.conventions import volume_tasks
-    from knarr.conventions.faults import is_lasting
-    from knarr.conventions.volume_backups import host_of, is_local_path
-    from knarr.conventions.volume_verdicts import MISSING, VolumeFacts, claim_ref, judge_claim
-
     volumes = {name: each for name, each in _bound_volumes(local, namespace) if is_local_path(each) and host_of(each)}
     if not volumes:
         return

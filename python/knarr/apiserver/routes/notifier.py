@@ -3,8 +3,6 @@
 The server only passes the documents on. cluster/notifications/peers.py reads them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.apiserver.context import BuiltInRoute, RouteContext

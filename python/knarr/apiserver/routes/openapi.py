@@ -6,8 +6,6 @@ forever. Without a hash, the response must not be cached. With an old hash, the 
 one.
 """
 
-from __future__ import annotations
-
 import functools
 import threading
 import time

@@ -1,7 +1,5 @@
 """/knarr/v1/pod-facts?node=NAME&namespace=NAME: what a node knows about its pods (agent/server/pod_facts.py)."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

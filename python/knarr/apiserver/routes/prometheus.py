@@ -1,7 +1,5 @@
 """/metrics: what the gateway has counted, and what the other parts of the master report at this moment."""
 
-from __future__ import annotations
-
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response
 from knarr.kits.prometheus import CONTENT_TYPE

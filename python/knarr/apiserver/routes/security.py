@@ -1,7 +1,5 @@
 """/knarr/v1/security: fingerprints of this master's security settings, and mistakes in its admission manifests."""
 
-from __future__ import annotations
-
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response, answer
 

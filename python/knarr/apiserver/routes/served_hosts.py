@@ -3,8 +3,6 @@
 It needs the right to create Ingresses in the namespace. The response has only the list `hosts`, and names no owner.
 """
 
-from __future__ import annotations
-
 import json
 
 from knarr.apiserver.context import BuiltInRoute, RouteContext

@@ -1,7 +1,5 @@
 """/knarr/v1/upgrade/finish: raises the feature level, for `knarr upgrade finish`."""
 
-from __future__ import annotations
-
 from knarr.apiserver import upgrade
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response, answer

@@ -1,7 +1,5 @@
 """/knarr/v1/verdict: the faults of the whole cluster or, with `scope=host`, those that only this master can see."""
 
-from __future__ import annotations
-
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response, answer
 from knarr.conventions.faults import VERDICT_PATH

@@ -3,8 +3,6 @@
 It connects with the TLS client of real calls, and sends `GET /` instead of a review. `error` is "" for any response.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import socket

@@ -1,8 +1,6 @@
 """knarr compose exec"""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -16,10 +14,13 @@ from knarr.cli.compose.shared import (
 )
 from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
-
-if TYPE_CHECKING:
-    from knarr.compose.reader import Selection
-    from knarr.kubectl.session import Place, Session
+lazy from knarr.client.containers.remote import STDOUT, CommandFailed
+lazy from knarr.client.wire import finish, iterate_blocking
+lazy from knarr.compose.deployed import is_running
+lazy from knarr.compose.reader import Selection
+lazy from knarr.kits.objects import is_terminating, name_of
+lazy from knarr.kubectl.remote.streams import connect_to_container, relay
+lazy from knarr.kubectl.session import Place, Session
 
 
 @click.command("exec", context_settings=COMMAND_FOLLOWS)
@@ -34,11 +35,6 @@ def exec_(given: tuple[Selection, str], /, service: str, words: tuple[str, ...],
     """Run a command in a service's container. Its exit code becomes that of this command.
 
     -e needs the program `env` in the image, and -w needs `sh`."""
-    from knarr.compose.deployed import is_running
-    from knarr.kits.objects import is_terminating, name_of
-    from knarr.kubectl.remote.streams import connect_to_container, relay
-    from knarr.kubectl.session import Place
-
     command = list(words[1:] if words[0] == "--" and words[1:] else words)
     if variables := parse_variables(flags["variables"]):
         command = ["env", *(f"{name}={value}" for name, value in variables.items()), *command]
@@ -64,10 +60,6 @@ def _output_holding_shell(session: Session, place: Place, container: str) -> lis
 
     containerd silently cuts off stdin when a command closes stdout or stderr, as `sh -c 'cat >file'` does.
     bash is preferred, because dash drops variables with names such as `discovery.type`."""
-    from knarr.client.containers.remote import STDOUT, CommandFailed
-    from knarr.client.wire import finish, iterate_blocking
-    from knarr.kubectl.remote.streams import connect_to_container
-
     probe = connect_to_container(session, place, container, ["/bin/sh", "-c", "command -v bash || :"], stdin=False)
     try:
         channels = {channel for channel, _ in iterate_blocking(aiter(probe))}

@@ -1,15 +1,12 @@
 """knarr compose stop, start and restart"""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from knarr.cli.compose.shared import SERVICES, WAIT_SECONDS, deployed_project, say, show
-
-if TYPE_CHECKING:
-    from knarr.compose.reader import Selection
+lazy from knarr.compose.lifecycle import Lifecycle
+lazy from knarr.compose.reader import Selection
 
 _GRACE: Final = click.option(
     "-t",
@@ -41,8 +38,6 @@ def stop(
     given: tuple[Selection, str], services: tuple[str, ...], grace_seconds: int | None, seconds: int, yes: bool
 ) -> None:
     """Stop services until `start` or `up`."""
-    from knarr.compose.lifecycle import Lifecycle
-
     with deployed_project(given) as deployed:
         workloads = deployed.select(services, may_be_absent=True)
         Lifecycle(deployed, show, say, seconds, grace_seconds).stop(workloads, is_confirmed=yes)
@@ -57,8 +52,6 @@ def start(given: tuple[Selection, str], services: tuple[str, ...], wait: bool, s
     """Start stopped services, and those that they depend on.
 
     A one-off service that has ended runs again."""
-    from knarr.compose.lifecycle import Lifecycle
-
     with deployed_project(given, must_exist=True) as deployed:
         workloads = deployed.select(services)
         lifecycle = Lifecycle(deployed, show, say, seconds)
@@ -82,8 +75,6 @@ def restart(
     yes: bool,
 ) -> None:
     """Replace the containers of services. Changes of the file need `up`."""
-    from knarr.compose.lifecycle import Lifecycle
-
     with deployed_project(given, must_exist=True) as deployed:
         workloads = deployed.select(services)
         lifecycle = Lifecycle(deployed, show, say, seconds, grace_seconds)

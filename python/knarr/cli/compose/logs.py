@@ -1,20 +1,21 @@
 """knarr compose logs: a search of the stored logs for each service."""
 
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 import click
 
 from knarr.cli.compose.shared import SERVICES, always, deployed_project, warn
 from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
-
-if TYPE_CHECKING:
-    from knarr.client.http import HttpClient
-    from knarr.compose.reader import Selection
-    from knarr.logs.query import LogQuery
+lazy from knarr.client.http import HttpClient
+lazy from knarr.client.log_search import LogLine, LogNotice, PartialResult, search, to_unix_nanoseconds
+lazy from knarr.compose.reader import Selection
+lazy from knarr.kits.objects import name_of
+lazy from knarr.kubectl.log_search import for_terminal
+lazy from knarr.kubectl.remote.streams import write_unbuffered
+lazy from knarr.logs.query import LogQuery
 
 
 def _parse_tail(_context: click.Context, _option: click.Parameter, text: str) -> int | None:
@@ -35,12 +36,6 @@ def _parse_tail(_context: click.Context, _option: click.Parameter, text: str) ->
 @click.pass_obj
 def logs(given: tuple[Selection, str], /, services: tuple[str, ...], **flags: Any) -> None:
     """Print the output of services, also of containers that were replaced or stopped."""
-    import asyncio
-
-    from knarr.client.log_search import to_unix_nanoseconds
-    from knarr.kits.objects import name_of
-    from knarr.logs.query import LogQuery
-
     with deployed_project(given) as deployed:
         workloads = deployed.select(services, may_be_absent=True)
         width = max((len(deployed.title(name_of(each))) for each in workloads), default=0)
@@ -68,8 +63,6 @@ async def _print_all(searches: list[tuple[LogQuery, str]], *, has_timestamps: bo
 
     Raises Refusal if some lines could not be read.
     """
-    import asyncio
-
     async with open_session().client() as http:
         if any(query.follow for query, _ in searches):
             gaps = await asyncio.gather(*(_print(http, *each, has_timestamps) for each in searches))
@@ -81,9 +74,6 @@ async def _print_all(searches: list[tuple[LogQuery, str]], *, has_timestamps: bo
 
 async def _print(http: HttpClient, query: LogQuery, prefix: str, has_timestamps: bool) -> str:
     """Print one service's log. Returns a message about what could not be read, or ""."""
-    from knarr.client.log_search import LogLine, LogNotice, PartialResult, search
-    from knarr.kubectl.log_search import for_terminal
-    from knarr.kubectl.remote.streams import write_unbuffered
 
     def text_of(line: LogLine) -> bytes:
         head = f"{prefix}{line.timestamp} " if has_timestamps else prefix

@@ -1,7 +1,5 @@
 """Warns if the output of `compose convert` reveals values that are not in the Compose file, such as those of `.env`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 

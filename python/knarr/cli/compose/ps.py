@@ -1,19 +1,17 @@
 """knarr compose ps"""
 
-from __future__ import annotations
-
 import json
 import time
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from knarr.cli.compose.shared import SERVICES, always, deployed_project
 from knarr.kits.text.printing import echo, print_data
-
-if TYPE_CHECKING:
-    from knarr.compose.reader import Selection
+lazy from knarr.compose.listing import list_containers
+lazy from knarr.compose.reader import Selection
+lazy from knarr.kubectl.printers.tabwriter import Table
 
 _STATES: Final = ("created", "running", "restarting", "removing", "exited")
 _COLUMNS: Final = ("name", "image", "service", "node", "status", "ports")
@@ -38,9 +36,6 @@ def ps(
     form: str,
 ) -> None:
     """List the project's containers."""
-    from knarr.compose.listing import list_containers
-    from knarr.kubectl.printers.tabwriter import Table
-
     states = states or tuple(each for each in _STATES if shows_all or each != "exited")
     with deployed_project(given) as deployed:
         everything = [each for _, each in sorted(deployed.workloads.items())]

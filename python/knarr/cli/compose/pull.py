@@ -1,17 +1,15 @@
 """knarr compose pull"""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import click
 
 from knarr.cli.compose.shared import SERVICES, TIMEOUT, always, project_in_cluster, show, warn
 from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
-
-if TYPE_CHECKING:
-    from knarr.compose.reader import Selection
+lazy from knarr.compose.convert import convert
+lazy from knarr.compose.identity import check_directory
+lazy from knarr.compose.image_versions import Images
+lazy from knarr.compose.reader import Selection, read_project
+lazy from knarr.compose.target import data_directory, examine
 
 
 @click.command()
@@ -31,12 +29,6 @@ def pull(
     timeout: int,
 ) -> None:
     """Pull the newest images onto the nodes. The next `up` uses them."""
-    from knarr.compose.convert import convert
-    from knarr.compose.identity import check_directory
-    from knarr.compose.image_versions import Images
-    from knarr.compose.reader import read_project
-    from knarr.compose.target import data_directory, examine
-
     selection, namespace = given
     project = read_project(selection, services)
     with project_in_cluster(project.name, namespace) as stored:

@@ -1,10 +1,8 @@
 """knarr compose run"""
 
-from __future__ import annotations
-
 import shlex
 import signal
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -22,10 +20,16 @@ from knarr.cli.compose.shared import (
     warn,
 )
 from knarr.cli.global_flags import open_session
-
-if TYPE_CHECKING:
-    from knarr.compose.reader import Project, Selection
-    from knarr.compose.stored import Stored
+lazy from knarr.cli.compose.run_streams import run_attached, run_detached
+lazy from knarr.cli.compose.up import bring_up
+lazy from knarr.compose.deployed import Deployed
+lazy from knarr.compose.identity import check_directory
+lazy from knarr.compose.lifecycle import Lifecycle
+lazy from knarr.compose.names import object_name
+lazy from knarr.compose.one_off_preparation import Overrides, Request, prepare, with_overrides
+lazy from knarr.compose.reader import Project, Selection, read_project
+lazy from knarr.compose.stored import Stored
+lazy from knarr.compose.target import data_directory
 
 
 def _split_command(_context: click.Context, _option: click.Parameter, text: str | None) -> list[str] | None:
@@ -54,12 +58,6 @@ def run(given: tuple[Selection, str], /, service: str, words: tuple[str, ...], *
     """Run a command in a new container of a service. Its exit code becomes that of this command.
 
     The container has the service's volumes and variables, gets no traffic, and is removed afterwards."""
-    from knarr.cli.compose.run_streams import run_attached, run_detached
-    from knarr.compose.identity import check_directory
-    from knarr.compose.one_off_preparation import Overrides, Request, prepare, with_overrides
-    from knarr.compose.reader import read_project
-    from knarr.compose.target import data_directory
-
     selection, namespace = given
     overrides = Overrides(
         command=(words[1:] if words[:1] == ("--",) else words) or None,
@@ -92,11 +90,6 @@ def run(given: tuple[Selection, str], /, service: str, words: tuple[str, ...], *
 
 def _start_dependencies(given: tuple[Selection, str], stored: Stored, project: Project, title: str) -> None:
     """Start a service's dependencies. Running ones stay as they are, even if the file has changed."""
-    from knarr.cli.compose.up import bring_up
-    from knarr.compose.deployed import Deployed
-    from knarr.compose.lifecycle import Lifecycle
-    from knarr.compose.names import object_name
-
     services = project.config["services"]
     needed = [each for each in services[title].get("depends_on") or () if each in services]
     present = Deployed(stored, project).workloads

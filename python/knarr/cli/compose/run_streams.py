@@ -1,7 +1,5 @@
 """Starts the container of `compose run`, and connects the user's streams to it. Each function returns an exit code."""
 
-from __future__ import annotations
-
 from knarr.cli.compose.shared import WAIT_SECONDS, say, warn
 from knarr.cli.global_flags import open_session
 from knarr.client.resources import PODS

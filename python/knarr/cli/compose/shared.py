@@ -1,12 +1,10 @@
 """What the subcommands of `knarr compose` share: flags, the project in the cluster, and output."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, Any, Final
 
 import click
 
@@ -15,11 +13,14 @@ from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.color import Style, paint
 from knarr.kits.text.printing import echo, with_label
-
-if TYPE_CHECKING:
-    from knarr.compose.deployed import Deployed
-    from knarr.compose.reader import Selection
-    from knarr.compose.stored import Stored
+lazy from knarr.client.errors import ApiError, InputError
+lazy from knarr.client.kubeconfig import ConfigError
+lazy from knarr.compose.deployed import Deployed
+lazy from knarr.compose.identity import check_directory
+lazy from knarr.compose.names import PART_OF, object_name
+lazy from knarr.compose.reader import Selection, read_project
+lazy from knarr.compose.stored import Stored
+lazy from knarr.kubectl.errors import CommandError, format_for_user
 
 _STYLES: Final[dict[str, Style]] = {"healthy": "green", "running": "green", "completed": "green", "unchanged": "dim"}
 WAIT_SECONDS: Final = 900
@@ -91,10 +92,6 @@ def parse_variables(given: Sequence[str]) -> dict[str, str]:
 @contextmanager
 def deployed_project(given: tuple[Selection, str], *, must_exist: bool = False) -> Iterator[Deployed]:
     """The project as it is deployed. As with Docker Compose, -p without -f reads no file."""
-    from knarr.compose.deployed import Deployed
-    from knarr.compose.identity import check_directory
-    from knarr.compose.reader import read_project
-
     selection, namespace = given
     project = None if selection.name and not selection.files else read_project(selection)
     name = project.name if project else selection.name
@@ -111,12 +108,6 @@ def deployed_project(given: tuple[Selection, str], *, must_exist: bool = False) 
 
 @contextmanager
 def project_in_cluster(project: str, namespace: str) -> Iterator[Stored]:
-    from knarr.client.errors import ApiError, InputError
-    from knarr.client.kubeconfig import ConfigError
-    from knarr.compose.names import PART_OF, object_name
-    from knarr.compose.stored import Stored
-    from knarr.kubectl.errors import CommandError, format_for_user
-
     name = object_name(project)
     try:
         yield Stored(open_session().http, namespace or name, {PART_OF: name})

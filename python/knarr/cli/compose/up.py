@@ -1,11 +1,9 @@
 """knarr compose up"""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -14,10 +12,16 @@ from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.printing import echo
 from knarr.planning.harm_types import check_acceptable
-
-if TYPE_CHECKING:
-    from knarr.compose.reader import Selection
-    from knarr.releasing.change import Rollback
+lazy from knarr.compose.addresses import Addresses
+lazy from knarr.compose.preparation import prepare
+lazy from knarr.compose.reader import Selection, read_project
+lazy from knarr.compose.request import Output, Request
+lazy from knarr.compose.target import data_directory
+lazy from knarr.compose.up import release_project
+lazy from knarr.releasing.change import Options, Rollback
+lazy from knarr.releasing.errors import CANNOT_TELL_CODE, ReleaseFailed
+lazy from knarr.releasing.problems import Clock
+lazy from knarr.values import duration_seconds
 
 #: The default of --watch. It repeats `releasing.change.WATCH_SECONDS`, because that import would slow down `--help`.
 _WATCH: Final = "10s"
@@ -35,8 +39,6 @@ class _Result(NamedTuple):
 
 def _parse_watch(context: click.Context, option: click.Parameter, text: str) -> float:
     """A plain number means seconds, as for --timeout."""
-    from knarr.values import duration_seconds
-
     with suppress(ValueError):
         if (seconds := int(text) if text.isdecimal() else duration_seconds(text)) >= 0:
             return seconds
@@ -114,16 +116,6 @@ def bring_up(
     remove_orphans: bool = False,
 ) -> _Result:
     """Bring a project up, and print only to standard error. Raises Refusal."""
-    from knarr.compose.addresses import Addresses
-    from knarr.compose.preparation import prepare
-    from knarr.compose.reader import read_project
-    from knarr.compose.request import Output, Request
-    from knarr.compose.target import data_directory
-    from knarr.compose.up import release_project
-    from knarr.releasing.change import Options
-    from knarr.releasing.errors import CANNOT_TELL_CODE, ReleaseFailed
-    from knarr.releasing.problems import Clock
-
     project = read_project(selection, services)
     request = Request(
         project=project,

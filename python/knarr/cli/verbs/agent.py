@@ -1,7 +1,5 @@
 """knarr agent: runs the node agent in the foreground."""
 
-from __future__ import annotations
-
 from importlib import import_module
 
 import click
@@ -10,6 +8,7 @@ from knarr.cli import options
 from knarr.cli.role import run_role
 from knarr.cluster.config import load
 from knarr.cluster.supervision import log_level, notify
+lazy from knarr.cluster.roles import agent
 
 
 @click.command()
@@ -18,8 +17,6 @@ def command(data_dir: str | None) -> None:
     """Run the node agent in the foreground."""
 
     def start() -> None:
-        from knarr.cluster.roles import agent
-
         import_module("knarr.agent.main")
         notify.wait_for_server()
         config = load(data_dir)

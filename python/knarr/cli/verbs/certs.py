@@ -1,13 +1,13 @@
 """knarr certs: shows when this host's certificates expire, and renews them."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options
 from knarr.cluster.config import load
 from knarr.kits.text.printing import echo
 from knarr.kits.text.timestamps import format_time
+lazy from knarr.cluster.pki import renewal
+lazy from knarr.cluster.pki.renewal import list_certificates
 
 EXTENDED_HINT = (
     "the CA was extended, and all hosts and pods get it from this master while it runs."
@@ -25,8 +25,6 @@ def command() -> None:
 @options.json_output
 def status(data_dir: str | None, output: str | None) -> None:
     """Show when each certificate expires."""
-    from knarr.cluster.pki.renewal import list_certificates
-
     found = list_certificates(load(data_dir))
     if output == "json":
         return options.print_json([{"name": each.name, "expires": format_time(each.expires)} for each in found])
@@ -41,9 +39,7 @@ def status(data_dir: str | None, output: str | None) -> None:
 @click.option("--due", is_flag=True, help="Only those with less than a third of their lifetime left.")
 def renew(data_dir: str | None, due: bool) -> None:
     """Renew the certificates. Running processes load them within a minute, without a restart."""
-    from knarr.cluster.pki.renewal import renew
-
-    names = renew(load(data_dir), due)
+    names = renewal.renew(load(data_dir), due)
     echo(f"renewed: {', '.join(names)}" if names else "no certificate needs renewal")
     if "ca" in names:
         echo(EXTENDED_HINT)

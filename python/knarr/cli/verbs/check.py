@@ -1,7 +1,5 @@
 """knarr check: probes whether this host can run a node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

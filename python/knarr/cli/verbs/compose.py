@@ -1,9 +1,7 @@
 """knarr compose: runs a Compose project on the cluster, or prints its manifests."""
 
-from __future__ import annotations
-
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -20,9 +18,15 @@ from knarr.cli.global_flags import given_flags, session_flags
 from knarr.cluster.refusal import Refusal
 from knarr.kits.objects import Object, name_of
 from knarr.kits.text.printing import echo, print_data
-
-if TYPE_CHECKING:
-    from knarr.compose.reader import Selection
+lazy from knarr.cli.client_setup import use_utf8_output
+lazy from knarr.cli.compose.printed_values import warnings_of_values
+lazy from knarr.compose import removal
+lazy from knarr.compose.convert import convert, manifests
+lazy from knarr.compose.identity import check_directory
+lazy from knarr.compose.names import object_name
+lazy from knarr.compose.reader import Selection, read_project, read_project_name
+lazy from knarr.compose.service import Target
+lazy from knarr.compose.stored import WORKLOADS
 
 #: The Docker Compose commands that knarr lacks, and what to use instead.
 _COUNTERPARTS: Final = {
@@ -50,9 +54,6 @@ class _Commands(click.Group):
 
 def _namespace(flags: dict[str, Any]) -> str:
     """The project's namespace, or a placeholder if there is no project to read."""
-    from knarr.compose.names import object_name
-    from knarr.compose.reader import Selection, read_project_name
-
     selection = Selection(**{each.name: flags[each.name] for each in fields(Selection)})
     try:
         return flags["namespace"] or object_name(read_project_name(selection))
@@ -74,8 +75,6 @@ def command(context: click.Context, /, namespace: str, data_dir: str | None, **f
     """Run a Docker Compose project, or convert it to manifests.
 
     Docker's program `docker compose` reads the files, so it must be installed. It needs no Docker daemon."""
-    from knarr.compose.reader import Selection
-
     if data_dir is not None:
         given_flags(context).insert(0, f"--kubeconfig={data_dir}/admin.conf")
     context.obj = Selection(**flags), namespace
@@ -95,11 +94,6 @@ def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -
     """Stop and remove the project's services. Its volumes stay.
 
     With -p, it needs no Compose file. With --profile, the services of other profiles stay."""
-    from knarr.compose import removal
-    from knarr.compose.identity import check_directory
-    from knarr.compose.reader import read_project, read_project_name
-    from knarr.compose.stored import WORKLOADS
-
     deleted: list[str] = []
 
     def confirm(claims: list[Object]) -> None:
@@ -131,12 +125,6 @@ def convert_(given: tuple[Selection, str]) -> None:
     """Print the project as plain manifests for any Kubernetes. It asks no cluster.
 
     The Secrets in the output contain the values from .env."""
-    from knarr.cli.client_setup import use_utf8_output
-    from knarr.cli.compose.printed_values import warnings_of_values
-    from knarr.compose.convert import convert, manifests
-    from knarr.compose.reader import read_project
-    from knarr.compose.service import Target
-
     selection, namespace = given
     project = read_project(selection)
     application = convert(project, Target())

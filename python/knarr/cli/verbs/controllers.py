@@ -1,13 +1,13 @@
 """knarr controllers: runs the controllers in the foreground."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options
 from knarr.cli.role import run_role
 from knarr.cluster.config import load
 from knarr.cluster.supervision import log_level, notify
+lazy from knarr.cluster.roles import controllers
+lazy from knarr.controllers import load as load_controllers
 
 
 @click.command()
@@ -20,9 +20,6 @@ def command(data_dir: str | None, kubeconfig: str | None, root_ca: str | None) -
     """Run the controllers in the foreground."""
 
     def start() -> None:
-        from knarr.cluster.roles import controllers
-        from knarr.controllers import load as load_controllers
-
         if kubeconfig is not None:
             controllers.run_for_kubeconfig(kubeconfig, root_ca)
         else:

@@ -1,18 +1,20 @@
 """knarr dashboard: serves a read-only web page about a cluster."""
 
-from __future__ import annotations
-
 import os
-from typing import TYPE_CHECKING
+lazy import asyncio
+lazy import gc
+lazy import signal
+lazy from contextlib import AsyncExitStack
 
 import click
 
 from knarr.cli.global_flags import connection_flags, open_connection
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.printing import echo
-
-if TYPE_CHECKING:
-    from knarr.client.kubeconfig import Connection
+lazy from knarr.cli.role import GC_THRESHOLDS
+lazy from knarr.client.http import HttpClient
+lazy from knarr.client.kubeconfig import ConfigError, Connection
+lazy from knarr.dashboard.server import serve
 
 
 @click.command()
@@ -22,12 +24,6 @@ def command(port: int) -> None:
     """Serve a read-only web page about the cluster on 127.0.0.1, with your own rights, until interrupted.
 
     Open the URL that it prints. Whoever has that URL and can reach the port can read what you can."""
-    import asyncio
-    import gc
-
-    from knarr.cli.role import GC_THRESHOLDS
-    from knarr.client.kubeconfig import ConfigError
-
     gc.set_threshold(*GC_THRESHOLDS)
     try:
         asyncio.run(_serve(open_connection(), port))
@@ -36,13 +32,6 @@ def command(port: int) -> None:
 
 
 async def _serve(connection: Connection, port: int) -> None:
-    import asyncio
-    import signal
-    from contextlib import AsyncExitStack
-
-    from knarr.client.http import HttpClient
-    from knarr.dashboard.server import serve
-
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)

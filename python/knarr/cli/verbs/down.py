@@ -1,7 +1,5 @@
 """knarr down: stops the cluster on this machine."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options
@@ -13,6 +11,7 @@ from knarr.cluster.status.lost_key import last_copy_in_memory
 from knarr.cluster.status.open_files import require_no_last_copies
 from knarr.kits.log_format import log_to_stderr
 from knarr.kits.system.terminal import is_interactive
+lazy from knarr.cluster.hosts import deletion
 
 
 @click.command()
@@ -31,8 +30,6 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
     if not saved_settings(directory) and lifecycle.remove_orphaned_cluster(directory, lifecycle.say_on_stderr):
         return
     if purge:
-        from knarr.cluster.hosts import deletion
-
         confirm = None if yes else confirm_on_terminal
         deletion.purge(directory, lifecycle.say_on_stderr, confirm, spares_volumes=not (yes or is_interactive()))
     else:

@@ -1,13 +1,13 @@
 """knarr envtest: a control plane for tests in any language."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 
 import click
 
 from knarr.kits.text.printing import print_data
+lazy from knarr.testing.envtest import assets, parts
+lazy from knarr.testing.envtest.throwaway import run_with_cluster
 
 
 @click.command(context_settings={"allow_interspersed_args": False})
@@ -33,11 +33,7 @@ def command(directory: Path | None, program: tuple[str, ...]) -> None:
     if program and directory:
         raise click.UsageError("--dir cannot be used with a program.")
     if program:
-        from knarr.testing.envtest.throwaway import run_with_cluster
-
         sys.exit(run_with_cluster(program))
-    from knarr.testing.envtest import assets, parts
-
     # Validate KNARR_ENVTEST now, because a mistake is easier to see here than in the test suite's output.
     parts.chosen_parts()
     print_data(str(assets.write(directory) if directory else assets.write_to_cache()))

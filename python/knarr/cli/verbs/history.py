@@ -1,11 +1,11 @@
 """knarr history: lists who changed what, and erases an object's history."""
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import dataclass
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, Any, Final
+lazy import json
+lazy import shlex
 
 import click
 
@@ -15,11 +15,25 @@ from knarr.cli.global_flags import given_flags, open_session, session_flags
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.color import paint
 from knarr.kits.text.printing import echo, join_lines, print_data
-
-if TYPE_CHECKING:
-    from knarr.client.history import Change, Filters, History
-    from knarr.kits.objects import Object
-    from knarr.kubectl.session import Session
+lazy from knarr.cli import history_report
+lazy from knarr.cli.client_setup import use_utf8_output
+lazy from knarr.cli.history_report import View, entry_lines
+lazy from knarr.client.deletion_causes import deletion_cause, is_deletion
+lazy from knarr.client.errors import ApiError, Forbidden, InputError, NotFound
+lazy from knarr.client.field_diff import LAST_APPLIED
+lazy from knarr.client.history import Change, Filters, History, erase_history, permission_hint
+lazy from knarr.client.history_commands import read_commands
+lazy from knarr.client.kubeconfig import ConfigError
+lazy from knarr.client.last_applied import has_former_values
+lazy from knarr.client.resources import NAMESPACES
+lazy from knarr.codec import yaml_dump
+lazy from knarr.kits import clock
+lazy from knarr.kits.objects import Object
+lazy from knarr.kubectl.errors import CommandError, format_for_user
+lazy from knarr.kubectl.session import Session
+lazy from knarr.kubectl.similar_objects import similar_workload
+lazy from knarr.sdk.history import period, select_changes
+lazy from knarr.sdk.kinds import ALL, Kinds
 
 _MISTYPED_ID: Final = re.compile(r"(?=.*[0-9])[0-9a-fA-F]{4,}")
 _FIELD: Final = re.compile(r"metadata\.(name|namespace)==?([^=!,]+)")
@@ -71,12 +85,6 @@ def command(**given: Any) -> None:
     It shows an object, also a deleted one, a kind, or everything in a namespace, newest first. The requests of one
     command are one entry, which `knarr history ID` prints in full and `knarr undo ID` takes back. It takes kubectl's
     global flags, such as --context."""
-    from knarr.cli.client_setup import use_utf8_output
-    from knarr.client.errors import ApiError, InputError
-    from knarr.client.history import permission_hint
-    from knarr.client.kubeconfig import ConfigError
-    from knarr.kubectl.errors import CommandError, format_for_user
-
     request = _Request(**given)
     _validate(request)
     session = open_session(request.namespace)
@@ -121,11 +129,6 @@ def _invalid_id_message(word: str) -> str:
 
 
 def _filters(session: Session, request: _Request) -> Filters:
-    from knarr.client.errors import InputError
-    from knarr.kubectl.similar_objects import similar_workload
-    from knarr.sdk.history import period, select_changes
-    from knarr.sdk.kinds import ALL, Kinds
-
     filters = period(request.since, request.until, "--")
     fields = _parse_fields(request.field_selector)
     target = "/".join(request.arguments) or None
@@ -162,12 +165,6 @@ def _parse_fields(selector: str) -> dict[str, str]:
 
 
 def _show(session: Session, request: _Request, filters: Filters) -> None:
-    import json
-
-    from knarr.cli import history_report
-    from knarr.client.history_commands import read_commands
-    from knarr.codec import yaml_dump
-
     history = session.finish(read_commands(session.http, limit=request.limit or None, **filters))
     # The entry may belong to a controller. Those entries are hidden by default, so search again with them included.
     if request.entry and not history.entries and filters["include"] != "all":
@@ -191,8 +188,6 @@ def _show(session: Session, request: _Request, filters: Filters) -> None:
 
 
 def _deletion_causes(session: Session, history: History) -> dict[int, Change]:
-    from knarr.client.deletion_causes import deletion_cause, is_deletion
-
     changes = (change for entry in history.entries for change in entry.changes)
     deletions = [change for change in changes if is_deletion(change) and change.category != "edit"][:_CAUSES_MAX]
     causes = {change.revision: session.finish(deletion_cause(session.http, change)) for change in deletions}
@@ -210,9 +205,6 @@ def print_entry(lines: list[str]) -> None:
 
 
 def _print_entries(session: Session, history: History, filters: Filters, causes: dict[int, Change]) -> None:
-    from knarr.cli.history_report import View, entry_lines
-    from knarr.kits import clock
-
     view = View(clock.now(), filters["namespace"], bool(filters["name"] or filters["entry"]), filters["secrets"])
     for index, entry in enumerate(history.entries):
         if index:
@@ -223,9 +215,6 @@ def _print_entries(session: Session, history: History, filters: Filters, causes:
 
 
 def _explain_no_entries(session: Session, filters: Filters) -> str:
-    from knarr.client.errors import ApiError, NotFound
-    from knarr.client.resources import NAMESPACES
-
     try:
         if filters["namespace"]:
             session.finish(session.http.get(NAMESPACES, filters["namespace"]))
@@ -245,8 +234,6 @@ def _describe(filters: Filters) -> str:
 
 
 def _erase(session: Session, request: _Request, filters: Filters) -> None:
-    from knarr.client.history import erase_history
-
     subject = f"the history{_describe(filters)}"
     if not request.yes:
         if sys.stdin is None or not sys.stdin.isatty():
@@ -273,11 +260,6 @@ def _erase(session: Session, request: _Request, filters: Filters) -> None:
 
 def _copies_in_object(session: Session, filters: Filters) -> list[str]:
     """Describes the earlier values that the live object itself still has."""
-    from knarr.client.errors import Forbidden, InputError, NotFound
-    from knarr.client.field_diff import LAST_APPLIED
-    from knarr.client.last_applied import has_former_values
-    from knarr.kubectl.errors import CommandError
-
     try:
         resource = session.kind(f"{filters['resource']}.{filters['group']}".removesuffix(".")).resource
         item = session.finish(session.http.get(resource, filters["name"], filters["namespace"] or ""))
@@ -292,8 +274,6 @@ def _copies_in_object(session: Session, filters: Filters) -> list[str]:
 
 def _require_complete_erasure(subject: str, masters: list[Object] | None) -> None:
     """Raises Refusal if a master's disk may still have an erased version."""
-    import shlex
-
     incomplete = f"{subject} is no longer shown, but is not erased everywhere"
     if masters is None:
         raise Refusal(f"{incomplete}: a master of release 0.6 keeps copies", "upgrade it, and run this again")

@@ -1,7 +1,5 @@
 """knarr host: removes another host from the cluster, and restores its volumes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click
@@ -14,6 +12,7 @@ from knarr.cluster.hosts import membership
 from knarr.cluster.settings import declarations, volume_backup_settings
 from knarr.cluster.settings.setting import split_items
 from knarr.kits.text.printing import echo
+lazy from knarr.cluster.hosts.host_restore import Removal, remove_and_restore
 
 
 @click.group()
@@ -64,8 +63,6 @@ def remove(
         return
     if to == "":  # An empty name usually comes from an unset shell variable.
         raise click.UsageError("--to needs the name of a node")
-    from knarr.cluster.hosts.host_restore import Removal, remove_and_restore
-
     removal = Removal(name, to or "", [claim for each in skip for claim in split_items(each)], force, given)
     remove_and_restore(load(data_dir), removal, _say, (lambda _question: None) if yes else confirm_on_terminal)
 

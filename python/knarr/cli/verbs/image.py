@@ -1,7 +1,5 @@
 """knarr image: builds, loads, lists and removes images on the cluster's nodes, without a registry."""
 
-from __future__ import annotations
-
 from copy import copy
 
 import click
@@ -10,6 +8,7 @@ from knarr.cli import options
 from knarr.cluster.config import load as load_config
 from knarr.cluster.lifecycle import say_on_stderr
 from knarr.kits.text.printing import echo
+lazy from knarr.cluster import builder_copies, image_builders, images
 
 
 @click.group()
@@ -29,8 +28,6 @@ NODES = click.option(
 @options.data_dir
 def load(archive: str | None, name: str | None, nodes: tuple[str, ...], data_dir: str | None) -> None:
     """Load an archive from `docker save`, or a tar of an OCI layout, onto all nodes, also those that join later."""
-    from knarr.cluster import image_builders, images
-
     if (archive is None) == (name is None):
         raise click.UsageError("name either an archive or --from-docker NAME")
     if name is not None:
@@ -59,8 +56,6 @@ def build(
     data_dir: str | None,
 ) -> None:
     """Build the Dockerfile of a folder with this machine's Docker or buildah, and load the image onto all nodes."""
-    from knarr.cluster import image_builders
-
     recipe = image_builders.Recipe(folder, file, arguments, target)
     image_builders.build(load_config(data_dir), recipe, name, nodes, say_on_stderr)
 
@@ -69,8 +64,6 @@ def build(
 @options.data_dir
 def list_(data_dir: str | None) -> None:
     """List the loaded images."""
-    from knarr.cluster import images
-
     rows = [("IMAGE", "DIGEST", "SIZE", "NODES")]
     for entry, loaded_nodes, wanted in images.list_images(load_config(data_dir)):
         digest = entry.digest.removeprefix("sha256:")[:12]
@@ -85,8 +78,6 @@ def list_(data_dir: str | None) -> None:
 @options.data_dir
 def remove(names: tuple[str, ...], data_dir: str | None) -> None:
     """Remove loaded images from all nodes."""
-    from knarr.cluster import builder_copies, images
-
     config = load_config(data_dir)
     images.remove(config, names, say_on_stderr)
     builder_copies.remove_old(config, say_on_stderr)
@@ -97,8 +88,6 @@ def remove(names: tuple[str, ...], data_dir: str | None) -> None:
 @options.data_dir
 def prune(dry_run: bool, data_dir: str | None) -> None:
     """Remove the loaded images that no pod, workload or kept revision names, from all nodes."""
-    from knarr.cluster import builder_copies, images
-
     config = load_config(data_dir)
     unused = images.prune(config, dry_run)
     for entry in unused:

@@ -1,7 +1,5 @@
 """knarr ingress: installs and removes the ingress controller."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click
@@ -10,6 +8,10 @@ from knarr.cli import options
 from knarr.cluster.config import load
 from knarr.cluster.ingress.settings import IMAGE
 from knarr.kits.text.printing import echo
+lazy from knarr.cluster.ingress import install
+lazy from knarr.cluster.ingress.crashes import find_crash
+lazy from knarr.cluster.ingress.options import parse_options, parse_traefik_args
+lazy from knarr.cluster.status import ingress_status
 
 
 @click.group()
@@ -51,11 +53,6 @@ def enable(
     **flags: str | None,
 ) -> None:
     """Install or update Traefik. An option keeps its last value unless it is given; `none` resets it."""
-    from knarr.cluster.ingress import install
-    from knarr.cluster.ingress.crashes import find_crash
-    from knarr.cluster.ingress.options import parse_options, parse_traefik_args
-    from knarr.cluster.status import ingress_status
-
     if gateway_crds and gateway_api is False:
         raise click.UsageError("--gateway-crds contradicts --no-gateway-api")
     changes = parse_options(flags)
@@ -83,7 +80,5 @@ def enable(
 @options.data_dir
 def disable(data_dir: str | None) -> None:
     """Remove Traefik. CRDs, routes, certificates and the options stay."""
-    from knarr.cluster.ingress import install
-
     was_enabled = install.disable(load(data_dir))
     echo("ingress is disabled; CRDs, routes and certificates stay" if was_enabled else "ingress is not enabled")

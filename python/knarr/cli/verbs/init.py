@@ -1,7 +1,5 @@
 """knarr init: starts the first host of a cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

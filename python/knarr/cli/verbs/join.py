@@ -1,7 +1,5 @@
 """knarr join: adds this host to a cluster, as a node or a master."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click
@@ -9,6 +7,7 @@ import click
 from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.settings.setting import flag_of
+lazy from knarr.cluster.hosts.join import join
 
 
 @click.command()
@@ -25,8 +24,6 @@ def command(data_dir: str | None, **given: Any) -> None:
     A host can join again if it was removed, or if its store or certificates are lost or damaged. Its store and
     certificates are then replaced, and its volumes stay.
     """
-    from knarr.cluster.hosts.join import join
-
     request = options.merge_settings(data_dir, given)
     values = request.values
     for name in ("server", "token", "ca_hash"):

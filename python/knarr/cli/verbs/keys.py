@@ -1,7 +1,5 @@
 """knarr keys: replaces the CA and the key of ServiceAccount tokens."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import click
@@ -12,6 +10,8 @@ from knarr.cluster.config import load
 from knarr.cluster.pki.rotation_state import CA, KEYS, RENEWED, RETIRED
 from knarr.cluster.settings.node_settings import duration_seconds
 from knarr.kits.text.printing import echo
+lazy from knarr.cluster import rotation
+lazy from knarr.cluster.rotation import RotationDriver
 
 RETIRE_HINT = "run `knarr keys retire` when users and programs outside the cluster have new kubeconfigs and tokens"
 
@@ -43,8 +43,6 @@ def command() -> None:
 @options.json_output
 def status(data_dir: str | None, output: str | None) -> None:
     """Show the stage of the last rotation, and who has not followed it."""
-    from knarr.cluster import rotation
-
     found = rotation.status(load(data_dir))
     if output == "json":
         options.print_json(found)
@@ -66,8 +64,6 @@ def status(data_dir: str | None, output: str | None) -> None:
 @skip
 def rotate(data_dir: str | None, keys: tuple[str, ...], pause: bool, timeout: float, skip: tuple[str, ...]) -> None:
     """Put new keys into use, by default both, or continue an interrupted rotation. The old ones stay valid."""
-    from knarr.cluster.rotation import RotationDriver
-
     state = RotationDriver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).rotate(keys, pause)
     if state.stage != RETIRED:
         echo(RETIRE_HINT if state.stage == RENEWED else "run `knarr keys rotate` to continue")
@@ -80,8 +76,6 @@ def rotate(data_dir: str | None, keys: tuple[str, ...], pause: bool, timeout: fl
 @skip
 def retire(data_dir: str | None, grace: float, timeout: float, skip: tuple[str, ...]) -> None:
     """Stop accepting the old keys, and all that they have signed."""
-    from knarr.cluster.rotation import RotationDriver
-
     state = RotationDriver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).retire(grace)
     restart = ", and restart pods that have read the old CA" if CA in state.keys else ""
     echo(f"save a new snapshot{restart}")

@@ -1,7 +1,5 @@
 """knarr leave: removes this host from its cluster."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options

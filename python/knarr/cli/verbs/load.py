@@ -1,11 +1,10 @@
 """knarr load: runs load tests against any Kubernetes API server, and checks Kubernetes' service levels."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import asyncio
+lazy import logging
 
 import click
 from click.core import ParameterSource
@@ -15,9 +14,11 @@ from knarr.cluster.lifecycle import say_on_stderr
 from knarr.cluster.refusal import Refusal
 from knarr.kits.system.presence import is_dir
 from knarr.kits.text.printing import echo, print_data
-
-if TYPE_CHECKING:
-    from knarr.client.kubeconfig import Connection
+lazy from knarr.client.kubeconfig import ConfigError, Connection, NoKubeconfigError
+lazy from knarr.load import html_report, report
+lazy from knarr.load.remove import clean
+lazy from knarr.load.run import run
+lazy from knarr.load.scenario import load_scenario
 
 
 @click.command()
@@ -54,8 +55,6 @@ def command(
     Included scenarios: churn, density, failover, list-storm, operator, rollout, watch-storm. The exit code is 1 if a
     level is missed, or the result is inconclusive. `compare` shows two results of `-o json` side by side. `clean`
     removes what killed runs have left behind."""
-    from knarr.load import html_report, report
-
     flags = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
     if scenario[0] == "compare":
         if len(scenario) != 3 or not {*flags} <= {"scenario", "html"} or given_flags():
@@ -72,12 +71,6 @@ def command(
         return
     if len(scenario) != 1:
         raise click.UsageError("only one scenario can run at a time")
-
-    import asyncio
-    import logging
-
-    from knarr.load.run import run
-    from knarr.load.scenario import load_scenario
 
     chosen = load_scenario(scenario[0], {name: value for name, value in given.items() if value is not None})
     connection = _connect()
@@ -98,16 +91,10 @@ def command(
 
 
 def _clean() -> None:
-    import asyncio
-
-    from knarr.load.remove import clean
-
     asyncio.run(clean(_connect(), say_on_stderr))
 
 
 def _connect() -> Connection:
-    from knarr.client.kubeconfig import ConfigError, NoKubeconfigError
-
     try:
         return open_connection(local=False)
     except NoKubeconfigError:

@@ -1,7 +1,5 @@
 """knarr loglevel: shows or changes the log level of this host's processes."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options

@@ -1,7 +1,5 @@
 """knarr member: lists and removes masters, and records their new addresses."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options

@@ -1,7 +1,5 @@
 """knarr notify: sends a test message to the receivers of fault notifications."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options

@@ -1,8 +1,11 @@
 """knarr plan: shows the consequences of a change before it is made."""
 
-from __future__ import annotations
+lazy import gc
 
 import click
+
+lazy from knarr.cli.plan_commands import run
+lazy from knarr.cli.role import GC_THRESHOLDS
 
 
 class _Command(click.Command):
@@ -33,10 +36,5 @@ def command(context: click.Context, /, arguments: tuple[str, ...]) -> None:
 
     Each takes the flags of the real command, -o json, and --accept. It tries the change on a copy of any Kubernetes
     cluster. The exit code is 0 for no harm, 2 for harm, 3 if it cannot tell, and 1 for an error."""
-    import gc
-
-    from knarr.cli.plan_commands import run
-    from knarr.cli.role import GC_THRESHOLDS
-
     gc.set_threshold(*GC_THRESHOLDS)
     context.exit(run(list(arguments)))

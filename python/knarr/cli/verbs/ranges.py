@@ -1,7 +1,5 @@
 """knarr ranges: shows and extends the address ranges of pods."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options

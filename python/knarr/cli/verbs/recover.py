@@ -1,7 +1,5 @@
 """knarr recover: makes one surviving master a new cluster."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options

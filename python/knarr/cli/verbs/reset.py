@@ -1,7 +1,5 @@
 """knarr reset: removes everything of knarr from this host, except for backups."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options

@@ -1,10 +1,9 @@
 """knarr scheduler: runs the scheduler alone, for any Kubernetes cluster."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli.role import run_role
+lazy from knarr.cluster.roles import scheduler
 
 
 @click.command()
@@ -26,8 +25,6 @@ def command(kubeconfig: str | None, scheduler_config: str | None, lease: str) ->
     """
 
     def start() -> None:
-        from knarr.cluster.roles import scheduler
-
         scheduler.run(kubeconfig, scheduler_config, lease)
 
     run_role("scheduler", start)

@@ -1,9 +1,6 @@
 """knarr secrets: the encryption of Secrets at rest."""
 
-from __future__ import annotations
-
 import json
-from typing import TYPE_CHECKING
 
 import click
 
@@ -11,9 +8,7 @@ from knarr.cli import options
 from knarr.cluster import encryption, lifecycle
 from knarr.cluster.config import load
 from knarr.kits.text.printing import echo, print_data
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import EncryptionStatus
+lazy from knarr.cluster.documents import EncryptionStatus
 
 
 @click.group()

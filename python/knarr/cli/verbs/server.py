@@ -1,13 +1,12 @@
 """knarr server: runs the API server in the foreground."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click
 
 from knarr.cli import options
 from knarr.cli.role import run_role
+lazy from knarr.cluster.roles import server
 
 
 @click.command()
@@ -21,8 +20,6 @@ def command(data_dir: str | None, **given: Any) -> None:
     config = options.start_config(data_dir, given)
 
     def start() -> None:
-        from knarr.cluster.roles import server
-
         server.run(config)
 
     run_role("server", start)

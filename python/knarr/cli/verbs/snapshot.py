@@ -1,7 +1,5 @@
 """knarr snapshot: saves the whole cluster to a file, and restores it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """knarr status: shows the processes of this host and their health."""
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import TYPE_CHECKING
@@ -44,10 +42,10 @@ from knarr.cluster.status.sources import Scope
 from knarr.cluster.status.survey import Survey
 from knarr.cluster.status.verdict import judge
 from knarr.kits.text.printing import echo, join_lines, print_data
+lazy from knarr.diagnosis.report import Diagnosis
 
 if TYPE_CHECKING:
     from knarr.cluster.status.document import Master, Status
-    from knarr.diagnosis.report import Diagnosis
 
 
 @click.command()

@@ -1,13 +1,12 @@
 """knarr store: moves a cluster between the embedded store and an external etcd."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
+lazy from knarr.cluster import store_copy
 
 
 @click.group()
@@ -24,6 +23,4 @@ def copy(source: str, target: str, **given: Any) -> None:
 
     One side is the data directory of a master, the other one an etcd. All masters must be stopped. The old data stays.
     """
-    from knarr.cluster import store_copy
-
     store_copy.copy(source, target, given, lifecycle.say_on_stderr)

@@ -1,7 +1,5 @@
 """knarr tenant: makes a namespace safe to give to a colleague."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -11,6 +9,14 @@ from knarr.cli.global_flags import connection_flags, open_connection
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.tenants.settings import ALL_NAMESPACES, LEVELS, Tenant, check_namespace, parse_changes
 from knarr.kits.text.printing import echo, print_data
+lazy from knarr.client.errors import ApiError
+lazy from knarr.client.http import HttpClient
+lazy from knarr.client.kubeconfig import ConfigError
+lazy from knarr.client.wire import Blocking
+lazy from knarr.cluster.tenants.install import install
+lazy from knarr.cluster.tenants.objects import all_objects
+lazy from knarr.cluster.tenants.settings import NAME
+lazy from knarr.codec import yaml_dump
 
 _Function = Callable[..., Any]
 _DEFAULTS = Tenant("")
@@ -58,9 +64,6 @@ def command(namespace: str, output: str | None, **flags: Any) -> None:
 
     It creates the namespace if necessary, and sets its role, Pod Security, quotas, network policy and host names. Run
     it again to change them. An option keeps its last value unless it is given; `none` empties a repeatable option."""
-    from knarr.cluster.tenants.objects import all_objects
-    from knarr.codec import yaml_dump
-
     check_namespace(namespace)
     changes = parse_changes(flags)
     if output:
@@ -73,13 +76,6 @@ def command(namespace: str, output: str | None, **flags: Any) -> None:
 
 
 def _install(namespace: str, changes: Mapping[str, Any]) -> Tenant:
-    from knarr.client.errors import ApiError
-    from knarr.client.http import HttpClient
-    from knarr.client.kubeconfig import ConfigError
-    from knarr.client.wire import Blocking
-    from knarr.cluster.tenants.install import install
-    from knarr.cluster.tenants.settings import NAME
-
     try:
         client = HttpClient(open_connection(), user_agent=NAME, wire=Blocking())
         try:

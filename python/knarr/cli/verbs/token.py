@@ -1,7 +1,5 @@
 """knarr token: manages the tokens that other hosts join with."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options

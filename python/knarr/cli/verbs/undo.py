@@ -1,10 +1,8 @@
 """knarr undo: takes back an entry of the history."""
 
-from __future__ import annotations
-
 import re
 import sys
-from typing import TYPE_CHECKING
+lazy import json
 
 import click
 
@@ -13,9 +11,16 @@ from knarr.cli.entry_ids import split_entry_id
 from knarr.cli.global_flags import open_session, session_flags
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.printing import echo, print_data
-
-if TYPE_CHECKING:
-    from knarr.undo import Note, UndoPlan
+lazy from knarr.cli.client_setup import use_utf8_output
+lazy from knarr.client.errors import ApiError, InputError
+lazy from knarr.client.history import permission_hint
+lazy from knarr.client.kubeconfig import ConfigError
+lazy from knarr.kubectl.errors import CommandError, format_for_user
+lazy from knarr.sdk.kinds import Kinds
+lazy from knarr.sdk.undo import find_object
+lazy from knarr.undo import Note, UndoFailed, UndoPlan
+lazy from knarr.undo.run import Request, undo
+lazy from knarr.values import duration_seconds
 
 
 @click.command()
@@ -44,16 +49,6 @@ def command(
     next step back. KIND/NAME limits the undo to one object. It shows what it will do, and asks. If a later change is in
     the way, it changes nothing. A deleted namespace comes back with its objects and the data of its volumes. The exit
     code is 0 only if everything is undone."""
-    from knarr.cli.client_setup import use_utf8_output
-    from knarr.client.errors import ApiError, InputError
-    from knarr.client.history import permission_hint
-    from knarr.client.kubeconfig import ConfigError
-    from knarr.kubectl.errors import CommandError, format_for_user
-    from knarr.sdk.kinds import Kinds
-    from knarr.sdk.undo import find_object
-    from knarr.undo import UndoFailed
-    from knarr.undo.run import Request, undo
-
     entry, target = _split_arguments(arguments)
     seconds = _seconds(timeout)
     if namespace is not None and (not namespace or (entry and not target)):
@@ -110,8 +105,6 @@ def _split_arguments(arguments: tuple[str, ...]) -> tuple[str, str]:
 
 
 def _seconds(timeout: str) -> float:
-    from knarr.values import duration_seconds
-
     try:
         if (seconds := duration_seconds(timeout)) >= 0:
             return seconds
@@ -142,8 +135,6 @@ class _Screen:
         click.confirm("Do this?", abort=True, err=True)
 
     def show_outcome(self, plan: UndoPlan, is_dry_run: bool) -> None:
-        import json
-
         if self._wants_json:
             print_data(json.dumps(plan.to_dict(), indent=2))
             return

@@ -1,7 +1,5 @@
 """knarr unit: prints a systemd unit."""
 
-from __future__ import annotations
-
 import click
 
 from knarr.cli import options

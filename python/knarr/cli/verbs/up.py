@@ -1,7 +1,5 @@
 """knarr up: runs a cluster on this machine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

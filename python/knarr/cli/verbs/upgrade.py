@@ -1,7 +1,5 @@
 """knarr upgrade: finishes an upgrade."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

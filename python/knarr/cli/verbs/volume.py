@@ -1,12 +1,10 @@
 """knarr volume: lists, backs up, restores and moves local volumes."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+lazy import asyncio
 
 import click
 
@@ -17,11 +15,18 @@ from knarr.cluster.refusal import Refusal
 from knarr.kits.system.bounded_read import read_stdin
 from knarr.kits.system.terminal import is_interactive
 from knarr.kits.text.printing import echo, print_data
-
-if TYPE_CHECKING:
-    from knarr.client.kubeconfig import Connection
-    from knarr.client.protocol import Client
-    from knarr.cluster.volumes.documents import BackupRow, Options
+lazy from knarr.client.errors import ApiError, ConnectionFailed, Forbidden
+lazy from knarr.client.http import HttpClient
+lazy from knarr.client.kubeconfig import ConfigError, Connection
+lazy from knarr.client.protocol import Client
+lazy from knarr.cluster.api.admin_client import admin_connection, require_master
+lazy from knarr.cluster.config import load
+lazy from knarr.cluster.settings.volume_backup_settings import parse_password
+lazy from knarr.cluster.volumes import commands, listing, password_command
+lazy from knarr.cluster.volumes.documents import BackupRow, Options
+lazy from knarr.cluster.volumes.tasks import Request
+lazy from knarr.kits.restic import ResticError
+lazy from knarr.kubectl.errors import CommandError
 
 _LABEL = r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
 _CLAIM = re.compile(rf"{_LABEL}/[a-z0-9]([-a-z0-9.]{{0,251}}[a-z0-9])?")
@@ -67,11 +72,6 @@ class _Cluster:
         return claim
 
     def run(self, work: Callable[[Client], Awaitable[None]]) -> None:
-        import asyncio
-
-        from knarr.client.errors import ApiError, ConnectionFailed, Forbidden
-        from knarr.client.http import HttpClient
-
         async def connected() -> None:
             async with HttpClient(self._connection, user_agent="knarr-volume") as client:
                 await work(client)
@@ -88,11 +88,6 @@ class _Cluster:
 
 def _connect(data_dir: str | None) -> tuple[Connection, str]:
     """The connection, and the default namespace."""
-    from knarr.client.kubeconfig import ConfigError
-    from knarr.cluster.api.admin_client import admin_connection, require_master
-    from knarr.cluster.config import load
-    from knarr.kubectl.errors import CommandError
-
     if data_dir is not None:
         if given_flags():
             raise click.UsageError(f"--data-dir and {given_flags()[0].partition('=')[0]} each select a cluster")
@@ -122,8 +117,6 @@ def _user_agrees(question: str) -> bool:
 @options.data_dir
 def list_(claim: str | None, namespace: str, backups: bool, output: str | None, data_dir: str | None) -> None:
     """List the volumes with their sizes and newest backups, the bin, and the directories that no claim has."""
-    from knarr.cluster.volumes import commands, listing
-
     cluster = _Cluster(data_dir, namespace)
     chosen = cluster.claim(claim) if claim else ""
 
@@ -153,8 +146,6 @@ def list_(claim: str | None, namespace: str, backups: bool, output: str | None, 
 @options.data_dir
 def backup(claims: tuple[str, ...], namespace: str, data_dir: str | None) -> None:
     """Back up claims now, while their pods run. Without CLAIM, back up all that are not excluded."""
-    from knarr.cluster.volumes import commands
-
     cluster = _Cluster(data_dir, namespace)
     chosen = [cluster.claim(each) for each in claims]
     cluster.run(lambda client: commands.back_up(client, chosen, namespace))
@@ -169,12 +160,6 @@ def password(saved: bool, data_dir: str | None) -> None:
     Then enter your copy with --saved. Until you have, a bucket gets no backups, and a directory has the password
     beside them. --saved also gives the password to a new cluster.
     """
-    from knarr.cluster.api.admin_client import require_master
-    from knarr.cluster.config import load
-    from knarr.cluster.settings.volume_backup_settings import parse_password
-    from knarr.cluster.volumes import password_command
-    from knarr.kits.restic import ResticError
-
     if given_flags():
         raise click.UsageError(f"{given_flags()[0].partition('=')[0]} does not apply: run this command on a master")
     require_master(config := load(data_dir))
@@ -217,9 +202,6 @@ def restore(
     data_dir: str | None,
 ) -> None:
     """Bring a claim back from the bin or a backup, with those of the same moment. What they have goes into the bin."""
-    from knarr.cluster.volumes import commands
-    from knarr.cluster.volumes.tasks import Request
-
     if "" in (source, new_name, node):  # An empty value usually comes from an unset shell variable.
         raise click.UsageError("--from, --as and --node cannot be empty")
     cluster = _Cluster(data_dir, namespace)
@@ -240,8 +222,6 @@ def restore(
 @options.data_dir
 def move(claims: tuple[str, ...], namespace: str, node: str, accepted: str, data_dir: str | None) -> None:
     """Move volumes to another node. Their pods stop only while the last changes are copied."""
-    from knarr.cluster.volumes import commands
-
     if not node:
         raise click.UsageError("--to needs the name of a node")
     cluster = _Cluster(data_dir, namespace)
@@ -256,8 +236,6 @@ def move(claims: tuple[str, ...], namespace: str, node: str, accepted: str, data
 @options.data_dir
 def purge(names: tuple[str, ...], everything: bool, yes: bool, data_dir: str | None) -> None:
     """Delete entries of the bin for good. On a terminal, it asks for confirmation."""
-    from knarr.cluster.volumes import commands
-
     if bool(names) == everything or "" in names:
         raise click.UsageError("name entries of the bin, or give --all")
     confirm = (lambda _question: None) if yes else confirm_on_terminal
@@ -269,8 +247,6 @@ def purge(names: tuple[str, ...], everything: bool, yes: bool, data_dir: str | N
 @options.data_dir
 def discard(directory: str, data_dir: str | None) -> None:
     """Put a directory that no claim has into the bin."""
-    from knarr.cluster.volumes import commands
-
     name = os.path.basename(directory.rstrip("/"))
     _Cluster(data_dir).run(lambda client: commands.discard(client, name))
 
@@ -283,8 +259,6 @@ def cancel(claim: str, namespace: str, data_dir: str | None) -> None:
     """End the backup, restore or move of a claim, and leave the claim as it was.
 
     A restore that has failed is then no longer reported."""
-    from knarr.cluster.volumes import commands
-
     cluster = _Cluster(data_dir, namespace)
     chosen = cluster.claim(claim)
     cluster.run(lambda client: commands.cancel(client, chosen))

@@ -1,10 +1,9 @@
 """knarr why: says what is wrong with an object, a namespace or the cluster."""
 
-from __future__ import annotations
-
 import re
 import shlex
-from typing import TYPE_CHECKING
+lazy import gc
+lazy import json
 
 import click
 
@@ -12,10 +11,19 @@ from knarr.cli.colors import highlight
 from knarr.cli.global_flags import open_session, session_flags
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.printing import echo, print_data
-
-if TYPE_CHECKING:
-    from knarr.diagnosis import Diagnosis
-    from knarr.kubectl.session import Session
+lazy from knarr.cli.client_setup import use_utf8_output
+lazy from knarr.cli.role import GC_THRESHOLDS
+lazy from knarr.client.errors import ApiError, InputError, NotFound
+lazy from knarr.client.history import permission_hint
+lazy from knarr.client.kubeconfig import ConfigError
+lazy from knarr.client.moments import parse_past_moment
+lazy from knarr.client.past import check_past, client_at, time_of
+lazy from knarr.client.wire import finish
+lazy from knarr.diagnosis import Diagnosis, diagnose, diagnose_all
+lazy from knarr.kubectl.errors import CommandError, format_for_user
+lazy from knarr.kubectl.session import Session
+lazy from knarr.kubectl.similar_objects import similar_object, similar_workload
+lazy from knarr.sdk.kinds import Kinds
 
 
 @click.command()
@@ -42,17 +50,6 @@ def command(
     It follows owners and references down to the cause, and prints the evidence and what to do. It works with any
     Kubernetes cluster, only reads, and takes kubectl's global flags, such as --context. The exit code is 0 only if
     the result is healthy."""
-    import gc
-    import json
-
-    from knarr.cli.client_setup import use_utf8_output
-    from knarr.cli.role import GC_THRESHOLDS
-    from knarr.client.errors import ApiError, InputError
-    from knarr.client.history import permission_hint
-    from knarr.client.kubeconfig import ConfigError
-    from knarr.kubectl.errors import CommandError, format_for_user
-    from knarr.kubectl.similar_objects import similar_workload
-
     gc.set_threshold(*GC_THRESHOLDS)
     session = open_session(namespace)
     words = arguments[0].rsplit("/", 1) if len(arguments) == 1 else list(arguments)
@@ -80,9 +77,6 @@ def command(
 
 
 def _enter_past(session: Session, at: str, all_namespaces: bool) -> None:
-    from knarr.client.moments import parse_past_moment
-    from knarr.client.past import check_past, client_at
-
     time = parse_past_moment("--at", at)
     if denial := session.finish(check_past(session.http, time, None if all_namespaces else session.namespace)):
         raise denial
@@ -91,13 +85,6 @@ def _enter_past(session: Session, at: str, all_namespaces: bool) -> None:
 
 def _diagnose(session: Session, words: list[str], all_namespaces: bool, connect: bool) -> Diagnosis:
     """Diagnose the object that `words` names by kind and name or, without words, the namespace or cluster."""
-    from knarr.client.errors import NotFound
-    from knarr.client.past import time_of
-    from knarr.client.wire import finish
-    from knarr.diagnosis import diagnose, diagnose_all
-    from knarr.kubectl.similar_objects import similar_object
-    from knarr.sdk.kinds import Kinds
-
     # Print the server's warnings only when reading the past. In the present, the warnings are about deprecated kinds
     # that the user did not ask for.
     run = session.finish if time_of(session.http) else finish

@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/cp`.
 """
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 import tarfile

@@ -4,8 +4,6 @@ Each connection uses a WebSocket of its own, because servers of all versions sup
 half-close. So once the client has finished sending, the WebSocket is closed when the pod has been silent for a while.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -6,8 +6,6 @@ complete only after a final read. That read must begin after the pod's status sh
 Source: kubelet `validateContainerLogStatus` in `pkg/kubelet/kubelet_pods.go`, and cri-client `pkg/logs/logs.go`.
 """
 
-from __future__ import annotations
-
 import math
 import time
 import warnings

@@ -5,8 +5,6 @@ are not stamped in the order in which they are stored. Only the order of the lin
 position is a line: the next request begins a little earlier, and everything up to that line is skipped.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

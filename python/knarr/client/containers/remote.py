@@ -1,7 +1,5 @@
 """Sessions with a command in a container: `exec` and `attach`."""
 
-from __future__ import annotations
-
 import json
 import math
 import threading

@@ -3,8 +3,6 @@
 It is stricter than tarfile's extraction filters, which follow symbolic links within the destination.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tarfile

@@ -1,8 +1,6 @@
 """Requests from the command line to a running cluster. A master uses the administrator's certificate, and a node uses
 its own."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager

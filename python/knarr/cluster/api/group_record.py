@@ -10,8 +10,6 @@ master keeps the index in a separate progress file, which it overwrites in place
 that file about twice a minute.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

@@ -1,7 +1,5 @@
 """Finds out whether the masters lose their majority when this one stops."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Literal

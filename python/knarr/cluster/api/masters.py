@@ -5,23 +5,21 @@ that it joined through is gone. The agent's process keeps the list in sync with 
 the forwarder.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import logging
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 from knarr.client.resources import ENDPOINT_SLICES
 from knarr.cluster.api import group_record
 from knarr.cluster.config import Config, bracket_ipv6, write_private
 from knarr.kits.system.presence import exists
 from knarr.kits.ticks import until_tick
-
-if TYPE_CHECKING:
-    from knarr import _core
-    from knarr.client import Client
+lazy from knarr import _core
+lazy from knarr.client import Client, Informer
+lazy from knarr.client.informer import ObjectSink
 
 GROUP_POLL_SECONDS = 1.0
 MEMBERS_ANNOTATION = "knarr.dev/masters"  # On the EndpointSlice, this annotation lists all members, even stopped ones.
@@ -68,8 +66,6 @@ def save_addresses(config: Config, masters: Sequence[str], is_complete: bool = F
 
 def start_forwarder(config: Config) -> _core.Forwarder:
     """A forwarder from this host to a working master. It runs as long as the object exists. Raises OSError."""
-    from knarr import _core
-
     own = own_address(config) if config.master else ""
     authority = config.paths.pki / "ca.crt"
     forwarder = _core.Forwarder(authority.read_bytes(), own, authority)
@@ -82,8 +78,6 @@ def start_forwarder(config: Config) -> _core.Forwarder:
 
 async def record_group_until_changed(config: Config, forwarder: _core.Forwarder) -> None:
     """Record the group that the forwarder uses. Returns when the group changes."""
-    import asyncio  # Imported late, because the server uses this module but needs no event loop.
-
     first = None
     while True:
         if (fields := forwarder.group()) is not None:
@@ -102,8 +96,6 @@ async def watch_masters(
     config: Config, client: Client, on_change: Callable[[Sequence[str], Sequence[str]], None]
 ) -> None:
     """Call `on_change` with the known and the serving masters after each change, until cancelled."""
-    from knarr.client import Informer
-    from knarr.client.informer import ObjectSink
 
     def on_slice(event: str, item: dict[str, Any], _before: dict[str, Any] | None) -> None:
         masters = ready_addresses(item)

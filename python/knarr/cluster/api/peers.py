@@ -1,7 +1,5 @@
 """Asks other masters directly whether they are ready, and which group they are in. Needs no leader or credentials."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterable
@@ -11,6 +9,7 @@ from typing import Literal
 from knarr.cluster.api import group_record, masters
 from knarr.cluster.api.group_record import Group, GroupRecord
 from knarr.cluster.config import Config, bracket_ipv6
+lazy from knarr import _core
 
 SECONDS_MAX = 2.0
 
@@ -30,8 +29,6 @@ def probe(config: Config, addresses: Iterable[str], authority: bytes | None = No
 
     The list is empty if the CA cannot be read.
     """
-    from knarr import _core
-
     targets = {each: target for each in addresses if (target := _resolve(each))}
     if not targets:
         return []

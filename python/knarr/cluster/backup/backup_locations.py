@@ -1,7 +1,5 @@
 """Lets `knarr snapshot` take a path or an s3:// URL. Each `s3` argument has the `--snapshot-s3-...` settings."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import tempfile

@@ -1,7 +1,5 @@
 """Stores and fetches snapshots in a bucket of S3, with the optional package obstore."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re
@@ -10,6 +8,9 @@ from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+
+lazy from obstore.exceptions import AlreadyExistsError, BaseError
+lazy from obstore.store import S3Store
 
 from knarr.cluster.backup.backup_state import Backup
 from knarr.cluster.refusal import Refusal
@@ -47,8 +48,6 @@ class Bucket:
     def __init__(self, name: str, values: Mapping[str, Any], seconds_max: float | None = None) -> None:
         """`values` has the S3 settings. With `seconds_max`, each request has that timeout and no retry."""
         backup_s3_settings.require_library()
-        from obstore.store import S3Store
-
         self._access = access = backup_s3_settings.load_access(values)
         # Pass explicit keys, so that the library does not ask a cloud metadata service for credentials.
         # Disable bulk deletion, because some servers do not support it.
@@ -109,8 +108,6 @@ class Bucket:
 
     def _create(self, url: Url, content: bytes) -> None:
         """Write an object unless it exists. If the server lacks conditional writes, write unconditionally."""
-        from obstore.exceptions import AlreadyExistsError, BaseError
-
         with self._translate_errors("cannot write", url):
             try:
                 self._put(url.key, content, mode="create")
@@ -127,8 +124,6 @@ class Bucket:
         A bucket with Object Lock refuses an upload without a checksum. Some servers do not know checksums, so a
         checksum is sent only after such a refusal.
         """
-        from obstore.exceptions import BaseError
-
         if not self._needs_checksum:
             try:
                 self._store.put(key, content, **options)
@@ -154,8 +149,6 @@ class Bucket:
 
     @contextmanager
     def _translate_errors(self, action: str, url: Url) -> Iterator[None]:
-        from obstore.exceptions import BaseError
-
         try:
             yield
         except (BaseError, OSError, ValueError) as cause:  # the library raises built-in errors too

@@ -3,8 +3,6 @@
 While `snapshot-dir` is unusable, backups go into the data directory. These fallback backups have a separate state.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

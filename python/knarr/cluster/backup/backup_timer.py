@@ -3,8 +3,6 @@
 A child process makes the backup, so the server needs neither the backup's libraries nor memory for a second store.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

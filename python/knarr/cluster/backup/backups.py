@@ -11,8 +11,6 @@ For S3, the temp file is in the data directory, and the next backup removes an o
 While backups to `snapshot-dir` fail, one backup for each scheduled time goes into the data directory instead.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -4,8 +4,6 @@ obstore can neither list nor delete versions, so these requests are signed here.
 "ListObjectVersions", "DeleteObject" and "Authenticating Requests (AWS Signature Version 4)".
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import time

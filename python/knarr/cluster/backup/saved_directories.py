@@ -6,8 +6,6 @@
 Release 0.5 verifies these members and then ignores them, provided that none exceeds that release's size limit.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

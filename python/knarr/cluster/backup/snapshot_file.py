@@ -5,8 +5,6 @@ format), the members that saved_directories.py adds, and `SHA256SUMS` of them al
 checksums only inside `store`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json
@@ -21,6 +19,7 @@ from typing import IO, Any, Final, NotRequired, TypedDict, cast
 from knarr.cluster import identity
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto import age, age_keys
+lazy from knarr import _core
 
 ABOUT: Final = "about.json"
 STORE: Final = "store"
@@ -166,8 +165,6 @@ def _format_checksums(digests: Mapping[str, str]) -> bytes:
 
 def create_store(file: Path, store: Path, data: Path, name: str, address: str, skipped_revisions: int) -> str:
     """Create a store from the snapshot's data, and return the new group's id. Raises Refusal."""
-    from knarr import _core
-
     try:
         return _core.Store.restore(store, data, name, address, skipped_revisions)
     except OSError as cause:

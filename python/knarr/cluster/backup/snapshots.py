@@ -4,8 +4,6 @@ Besides the data, the file has the private keys of the CA, of ServiceAccount tok
 security settings, and the manifests. The file gets its final name only after it was read back and its data was loaded.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 import os

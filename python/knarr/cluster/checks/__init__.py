@@ -4,8 +4,6 @@ A check is a function of the settings and the host that yields results. `select_
 before a start. The `knarr check` command gets its full list of checks from cluster/status/sources.py.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable, Iterable, Mapping
@@ -20,6 +18,7 @@ from knarr.cluster.config import Config, load, saved_settings
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.faults import FaultType, host_ref
 from knarr.network.nft import NftError
+lazy from knarr.cluster.checks import firewall, ipv6, pod_start, programs
 
 Check = Callable[[Config, Host], Iterable[Result]]
 CHECK_FAILED = FaultType("CheckFailed", "unknown")
@@ -51,15 +50,11 @@ def select_checks(config: Config, starting: bool) -> dict[str, Check]:
         "ports": ports.check_role_ports,
     }
     if config.ipv6_node_ip or (config.real and os.geteuid() == 0 and (config.ipv6_cluster_cidr or not starting)):
-        from knarr.cluster.checks import ipv6
-
         always["ipv6"] = ipv6.check_settings if starting else ipv6.check_cluster
     if not config.real:
         return always
     if os.geteuid() != 0:
         return {"user": check_root, **always, "cgroups": kernel.check_cgroups}
-    from knarr.cluster.checks import firewall, pod_start, programs  # a hollow cluster starts faster without them
-
     return {
         **always,
         "runtime": programs.check_runtime,

@@ -1,7 +1,5 @@
 """Lists the directories that this host writes to, and finds their faults. The agent probes the same list."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Checks the setting `eviction-hard`. It is easy to miss that the setting replaces all defaults, as in kubelet."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ The agent itself adds iptables rules that allow the pods' traffic. But the agent
 nftables table, and it opens no port to other hosts.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Checks the setting `node-monitor-grace-period`. Released versions accept values that are too short to be safe."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

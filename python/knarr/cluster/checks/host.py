@@ -1,7 +1,5 @@
 """The machine as the checks see it: its files, and how its distribution installs packages."""
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass

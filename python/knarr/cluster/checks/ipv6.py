@@ -1,7 +1,5 @@
 """Checks that this host can take part in a cluster with IPv6."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from ipaddress import IPv6Network

@@ -1,7 +1,5 @@
 """Checks of the kernel: modules, sysctls, cgroups and the machine's size."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

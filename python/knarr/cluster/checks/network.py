@@ -1,7 +1,5 @@
 """Checks of the host's network: routes, resolver and proxy."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re
@@ -20,6 +18,8 @@ from knarr.kits.system.presence import exists, is_dir
 from knarr.network.family import IPV4, Family
 from knarr.network.linux.links import LINK, read_ip_json
 from knarr.network.pod_routes.routes import PROTOCOL, TUNNEL
+lazy from knarr.cluster.settings import virtual_settings
+lazy from knarr.network.virtual.link import find_link
 
 OWN_LINKS = (AgentConfig.bridge, LINK, TUNNEL)
 LEFTOVER_LINKS = ("cni0", "flannel.1", "kube-bridge", "cilium_host", "vxlan.calico", "weave")
@@ -44,9 +44,6 @@ def check_node_address(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def check_virtual_addresses(config: Config, _host: Host) -> Iterator[Result]:
-    from knarr.cluster.settings import virtual_settings
-    from knarr.network.virtual.link import find_link
-
     try:
         virtual_settings.check_host(config)
     except Refusal as refusal:

@@ -1,7 +1,5 @@
 """The faults that this host's running node reports."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Checks whether pods can start. Covers runc and its shim, the runtime's files, and the agent's last trial pod."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 
@@ -13,6 +11,12 @@ from knarr.cluster.checks.programs import check_requirement
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
 from knarr.cluster.supervision.processes import role_process
+lazy from knarr.agent.daemons import drop_ins
+lazy from knarr.agent.daemons.containerd import Containerd
+lazy from knarr.agent.images import registries
+lazy from knarr.agent.node.start_check import describe_failure
+lazy from knarr.agent.runtime.disk import read_state
+lazy from knarr.agent.runtime.trial import is_slowness
 
 
 def _has_own_containerd(config: Config) -> bool:
@@ -28,10 +32,6 @@ def check_runc(config: Config, host: Host) -> Iterator[Result]:
 
 
 def check_files(config: Config, _host: Host) -> Iterator[Result]:
-    from knarr.agent.daemons import drop_ins
-    from knarr.agent.daemons.containerd import Containerd
-    from knarr.agent.images import registries
-
     data_dir = config.paths.data_dir
     try:
         known = registries.read(data_dir / registries.FILE)
@@ -60,10 +60,6 @@ def check_files(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def check_last_trial(config: Config, _host: Host) -> Iterator[Result]:
-    from knarr.agent.node.start_check import describe_failure
-    from knarr.agent.runtime.disk import read_state
-    from knarr.agent.runtime.trial import is_slowness
-
     failure = (read_state(config.paths.data_dir / START_CHECK_RECORD) or {}).get("failure")
     if not failure or not role_process(config, "agent"):
         return

@@ -1,7 +1,5 @@
 """Checks that the ports of this host are free, and finds out who uses them."""
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import os

@@ -3,12 +3,11 @@
 The runtimes' clients are slow to import, so each check imports its own.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, closing
+lazy import asyncio
 
 from knarr.agent import AgentConfig, AgentError
 from knarr.agent.host.paths import cni_bin_dir
@@ -20,6 +19,9 @@ from knarr.kits import restic
 from knarr.kits.system.presence import is_dir
 from knarr.network import nft
 from knarr.network.policy import port_guard
+lazy from knarr.agent.runtime import RuntimeCallError
+lazy from knarr.agent.runtime.cri import CriRuntime
+lazy from knarr.agent.runtime.docker.engine import Engine
 
 RESTIC_SECONDS_MAX = 30
 
@@ -53,8 +55,6 @@ def check_docker(endpoint: str, host: Host) -> Result:
 
 
 def check_cgroup_driver(config: Config, host: Host) -> Iterator[Result]:
-    import asyncio
-
     has_systemd = is_dir(host.path("/run/systemd/system"))
     if config.cri is None and config.docker_endpoint is None:
         yield ok(f"knarr starts containerd with {'systemd' if has_systemd else 'cgroupfs'}")
@@ -67,10 +67,6 @@ def check_cgroup_driver(config: Config, host: Host) -> Iterator[Result]:
 
 async def query_cgroup_driver(config: Config) -> str:
     """Ask the runtime for its cgroup driver. Raises OSError."""
-    from knarr.agent.runtime import RuntimeCallError
-    from knarr.agent.runtime.cri import CriRuntime
-    from knarr.agent.runtime.docker.engine import Engine
-
     try:
         async with AsyncExitStack() as stack:
             if config.cri:

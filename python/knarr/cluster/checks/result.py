@@ -1,7 +1,5 @@
 """The result of a check."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 from knarr.conventions.faults import Finding, is_lasting

@@ -1,7 +1,5 @@
 """Checks the disk of `volumes-dir`."""
 
-from __future__ import annotations
-
 import errno
 import shlex
 from collections.abc import Iterator

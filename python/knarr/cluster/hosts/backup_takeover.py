@@ -1,7 +1,5 @@
 """Makes this master take over the volume backups of a lost master. The running backup service picks them up."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator, Mapping

@@ -6,8 +6,6 @@ spares the backups, the bin and the volumes. In that case `leave` keeps the volu
 the bin, which the next cluster takes over.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable, Collection, Iterable

@@ -7,15 +7,13 @@ Nothing changes before the user confirms. Each later step can be repeated, and t
 volumes. So running the same command again continues after any interruption.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
@@ -38,9 +36,7 @@ from knarr.kits.restic import ResticError
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import format_micro_time, format_time
 from knarr.kits.text.wording import format_names
-
-if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import Options
+lazy from knarr.cluster.volumes.documents import Options
 
 PODS_SECONDS_MAX: Final = 180.0  # give up if no further pod becomes ready for this long
 REMINDER_SECONDS: Final = 20.0

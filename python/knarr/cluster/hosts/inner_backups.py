@@ -4,8 +4,6 @@ A file lists the kept backups. That file marks the directory as knarr's, and pro
 cluster's reset.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from pathlib import Path

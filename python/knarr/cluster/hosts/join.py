@@ -2,8 +2,6 @@
 the host. rejoin.py handles a host that has joined before.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Mapping
@@ -32,6 +30,7 @@ from knarr.cluster.settings import audit, dual_stack, log_config, security
 from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.waiting import Say
 from knarr.kits.system.presence import exists
+lazy from knarr.cluster.hosts.rejoin import rejoin
 
 
 def join(
@@ -51,8 +50,6 @@ def join(
         raise Refusal(f"--ca-hash {ca_hash!r} is invalid; a hash looks like sha256:HEX", NEW_COMMAND_HINT)
     directory = resolve_data_dir(data_dir)
     if saved_settings(directory):
-        from knarr.cluster.hosts.rejoin import rejoin  # Imported late: a first join does not need its many imports.
-
         known = load(directory)
         rejoin(known, JoinTarget(url, token, ca_hash), master, {**given, **_move_to_vpn(known, url, given)}, say)
         return

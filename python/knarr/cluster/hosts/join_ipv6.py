@@ -1,10 +1,7 @@
 """Compares a joining host with the IPv6 ranges that the cluster has."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from subprocess import SubprocessError
-from typing import TYPE_CHECKING
 
 from knarr.cluster.checks.result import Result
 from knarr.cluster.config import Config
@@ -13,9 +10,8 @@ from knarr.cluster.settings.dual_stack import configured_ranges, warn_of_public_
 from knarr.cluster.waiting import Say
 from knarr.conventions import ipv6
 from knarr.conventions.ipv6 import Ipv6Ranges
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import JoinReply
+lazy from knarr.cluster.checks.ipv6 import check_ranges
+lazy from knarr.cluster.documents import JoinReply
 
 
 def check_ipv6(own: Config, inherited: Config, cluster: JoinReply, say: Say) -> None:
@@ -33,8 +29,6 @@ def check_ipv6(own: Config, inherited: Config, cluster: JoinReply, say: Say) -> 
     _check_flags(own, stored if pods else awaited)
     if not pods or not own.real:
         return
-    from knarr.cluster.checks.ipv6 import check_ranges
-
     results: list[Result] = []
     with suppress(OSError, SubprocessError):  # The other checks report that routes or rules cannot be read.
         results += check_ranges(inherited, stored)

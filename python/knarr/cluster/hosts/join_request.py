@@ -4,8 +4,6 @@ The host first fetches the CA from the given server. The CA is trusted only if i
 the host accepts only servers with a certificate of that CA.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import dataclasses
@@ -14,7 +12,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 from urllib.parse import urlsplit
 
 from knarr import _core
@@ -36,9 +34,8 @@ from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.crypto.tls import UntrustedCertificate
 from knarr.kits.deadline import Deadline
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import JoinReply, JoinRequest
+lazy from knarr.cluster.documents import JoinReply, JoinRequest
+lazy from knarr.kits.crypto.certificates import create_signing_request, key_hash, make_key, pem_of_key
 
 # The largest clock skew. Certificates and Leases need clocks that agree. Certificates are backdated by 5 minutes.
 CLOCK_SECONDS_MAX = 60.0
@@ -78,8 +75,6 @@ def inherit_security(config: Config, cluster: Mapping[str, Any]) -> dict[str, An
 
 def find_ca(bundle: str, ca_hash: str) -> str:
     """Search a PEM bundle for the CA whose key has this hash; "" if there is none. Raises ValueError."""
-    from knarr.kits.crypto.certificates import key_hash
-
     return next((each for each in pem_blocks(bundle) if key_hash(each.encode()) == ca_hash), "")
 
 
@@ -116,8 +111,6 @@ def join_as_node(
     say: Say,
 ) -> JoinResponse:
     """Join as a node. The private keys never leave this host. Raises Refusal."""
-    from knarr.kits.crypto.certificates import create_signing_request, make_key, pem_of_key
-
     keys = {name: make_key() for name in ("agent", "kubelet", "proxy")}
     requests = {name: create_signing_request(key) for name, key in keys.items()}
     request: JoinRequest = {"name": config.node_name, "address": config.node_ip, "requests": requests}
@@ -167,8 +160,6 @@ def join_as_master(
 def fetch_pinned_ca(url: str, ca_hash: str) -> str:
     """The CA (PEM) of the cluster at `url`, if its key has this hash. Raises Refusal for another CA, or if this host's
     clock is wrong."""
-    from knarr.kits.crypto.certificates import key_hash
-
     unverified = Connection((url,), insecure=True)
     try:
         authority = send(unverified, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)

@@ -3,8 +3,6 @@
 A removal deletes the Node and its Lease. So it first copies the `LostHost` into an annotation of the host's volumes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

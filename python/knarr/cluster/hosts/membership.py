@@ -1,7 +1,5 @@
 """This host as a member of the cluster: lists the masters, removes hosts, and records new addresses."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import time
@@ -37,6 +35,8 @@ from knarr.conventions.volume_backup_states import state_of
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object, has_ended, labels_of, name_of
 from knarr.kits.system.presence import is_dir
+lazy from knarr.agent.node.duplicate import foreign_address
+lazy from knarr.apiserver.routes.join import is_lease_current
 
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import Member, Standing
@@ -262,9 +262,6 @@ def evictable_pods(config: Config) -> list[dict[str, Any]]:
 
 def duplicate_host_address(config: Config) -> str:
     """The address of another live host with this host's name; "" if there is none, or no master responds."""
-    from knarr.agent.node.duplicate import foreign_address
-    from knarr.apiserver.routes.join import is_lease_current
-
     try:
         node, lease = (get_object(config, path + config.node_name, others=True) for path in (NODES, LEASES))
     except ApiError, Refusal:

@@ -1,7 +1,5 @@
 """`knarr recover`: starts a new Raft group from one master, after a majority of the masters is lost for good."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from knarr.client.errors import ApiError
@@ -18,6 +16,7 @@ from knarr.cluster.status import master_status
 from knarr.cluster.supervision.failures import forget_refusal
 from knarr.cluster.waiting import Say
 from knarr.kits.system.presence import exists
+lazy from knarr import _core
 
 
 def recover(config: Config, say: Say, confirm: Callable[[str], object] = lambda _: None) -> None:
@@ -110,8 +109,6 @@ def own_applied_index(config: Config, record: GroupRecord) -> int:
 
 def recover_store(config: Config) -> str:
     """Turn this master's store into a new single-member group, and return the group's id. Raises Refusal, OSError."""
-    from knarr import _core
-
     member = config.paths.store / "member"
     damaged = member.with_name("member.damaged")
     try:

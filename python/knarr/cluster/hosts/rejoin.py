@@ -4,13 +4,13 @@ The command starts the host. It first replaces the store or the certificates if 
 accepted. The host's volumes, images, logs and backups stay.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
+
+lazy from cryptography.x509 import load_pem_x509_certificates
 
 from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
@@ -114,8 +114,6 @@ def is_same_cluster(known: Config, cluster: JoinTarget, authority: str) -> bool:
 
 def saved_ca_bundle(known: Config) -> str:
     """This host's CAs (PEM), from their file or else from its kubeconfig; "" if both are lost."""
-    from cryptography.x509 import load_pem_x509_certificates
-
     for read in ((known.paths.pki / "ca.crt").read_bytes, lambda: load_kubeconfig(known.paths.admin_kubeconfig).ca):
         with suppress(OSError, ValueError, ConfigError):
             bundle = read() or b""

@@ -4,8 +4,6 @@ On a host that has a cluster, only the store and the keys are replaced, and the 
 either takes the cluster over, or becomes a separate copy of it (restored_copy.py).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
@@ -46,6 +44,7 @@ from knarr.errors import StatusError
 from knarr.kits.system.paths import make_directory
 from knarr.kits.system.presence import exists
 from knarr.kits.text.timestamps import parse_time
+lazy from knarr.cluster.hosts.restored_store import open_objects  # loads the API server
 
 # A restore skips this many revisions, so that it reuses none of the lost store's revisions.
 SKIPPED_REVISIONS = 10**9
@@ -225,8 +224,6 @@ def inspect_objects(config: Config, store: Path, is_copy: bool, say: Say) -> dic
     records = {name: volumes.record(name) or Record() for name in volumes.names()}
     if not records and not is_copy:
         return {}
-    from knarr.cluster.hosts.restored_store import open_objects  # loads the API server
-
     with open_objects(config, store) as objects:
         if is_copy:
             restored_copy.separate_objects(objects, say)

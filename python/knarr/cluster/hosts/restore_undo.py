@@ -4,8 +4,6 @@ A restore saves the old store and settings in `replaced`. Once the store has bee
 the settings too.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 from typing import Any, Final

@@ -3,8 +3,6 @@
 The copy starts with the original's keys, settings and objects.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Mapping

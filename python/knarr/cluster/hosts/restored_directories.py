@@ -1,7 +1,5 @@
 """Puts back the manifests and the admission files of a snapshot. No file is ever overwritten or deleted."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Reads and changes the objects of a restored store before any server runs on it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path

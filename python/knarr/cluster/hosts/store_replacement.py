@@ -1,7 +1,5 @@
 """Replaces a host's store, history and identity. They are moved to `replaced/TIME`; nothing else is touched."""
 
-from __future__ import annotations
-
 import datetime
 import itertools
 import os

@@ -5,8 +5,6 @@ Tokens for masters have a special group, so a token for nodes cannot add a maste
 Creating a token deletes the expired ones.
 """
 
-from __future__ import annotations
-
 import base64
 import datetime
 import re
@@ -22,6 +20,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.node_settings import duration_seconds
 from knarr.kits.text.timestamps import format_time, parse_time
+lazy from knarr.kits.crypto.certificates import key_hash
 
 SECRETS = "/api/v1/namespaces/kube-system/secrets"
 SECRET_TYPE = "bootstrap.kubernetes.io/token"
@@ -118,8 +117,6 @@ def parse_ttl(text: str) -> float:
 
 def ca_hash(config: Config) -> str:
     """The value for `--ca-hash`."""
-    from knarr.kits.crypto.certificates import key_hash
-
     return key_hash((config.paths.pki / "ca.crt").read_bytes())
 
 

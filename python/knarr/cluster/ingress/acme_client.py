@@ -4,8 +4,6 @@ This module also runs as a child process, which reads an order as JSON from stan
 or an error. That way the controllers' process never loads the library, and can cancel an order.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Decides which certificates Ingresses and Gateways ask for, and when a stored one must be replaced. No I/O."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Collection, Iterable, Iterator
 from itertools import zip_longest

@@ -4,8 +4,6 @@ Each route claims some keys, such as a host and path, and gives each key a meani
 a conflict. Routes are never compared in pairs, so the work is linear in the number of paths.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from itertools import islice, product

@@ -1,7 +1,5 @@
 """Detects that Traefik crashes with its current options, so that waiting for it is pointless."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -5,8 +5,6 @@ replaces the pods by a rolling update. The load balancer lists a node's IPv6 add
 node has an IPv6 address too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable

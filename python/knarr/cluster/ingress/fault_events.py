@@ -4,8 +4,6 @@ Unlike other Events, such an Event states what is true now. It is deleted when t
 it expires while the fault lasts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Gets the CRDs of the Gateway API's standard channel, from its Go module or from the user's files."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

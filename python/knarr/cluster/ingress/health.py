@@ -1,7 +1,5 @@
 """Reads Traefik's objects, and says whether Traefik is serving."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

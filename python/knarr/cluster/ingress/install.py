@@ -1,7 +1,5 @@
 """`knarr ingress enable` and `disable`. Both can be repeated after an interruption."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
@@ -27,6 +25,7 @@ from knarr.kits.crypto.certificates import make_key, pem_of_key
 from knarr.kits.objects import Object
 from knarr.network.family import IPV6
 from knarr.network.virtual.pool import parse_pool
+lazy from knarr.cluster.ingress import acme_client
 
 _NAMES_SHOWN_MAX: Final = 10
 _KEPT_KINDS: Final = ("Namespace",)  # The namespace holds the settings and the ACME account.
@@ -121,8 +120,6 @@ async def _acme_account(
 ) -> tuple[list[Object], str]:
     """The account's Secret and thumbprint. New ACME settings are tried at once, so that a mistake shows here."""
     issuer.require_acme_library()
-    from knarr.cluster.ingress import acme_client  # needs that optional library
-
     known = issuer.account_key_of(await health.find_or_copy(client, SECRETS, names.ACCOUNT_SECRET) or {})
     key = known or pem_of_key(make_key()).decode()
     thumbprint = acme_client.thumbprint_of(key)

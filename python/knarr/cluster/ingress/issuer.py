@@ -4,8 +4,6 @@ It runs on the leading master. Every Traefik pod reads those Secrets, so no cert
 namespace has its own worker and its own budget of orders, so a tenant cannot hold up the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

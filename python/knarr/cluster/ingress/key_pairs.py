@@ -1,7 +1,5 @@
 """Checks that a Secret holds a certificate and its key, as Traefik needs them."""
 
-from __future__ import annotations
-
 import base64
 import re
 import warnings

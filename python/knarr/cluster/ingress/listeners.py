@@ -4,8 +4,6 @@ Traefik creates a router for each listener's host name, and the longest rule win
 narrower listeners as exceptions, so it can grow longer than an Ingress's rule. Source: Traefik's buildListenerRule.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 

@@ -2,8 +2,6 @@
 for `knarr status`. So neither command has to read other namespaces, or anything of Traefik itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

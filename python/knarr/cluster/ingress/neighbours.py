@@ -1,7 +1,5 @@
 """Finds what other ingress controllers and programs already use, so that Traefik takes nothing from them."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Builds Traefik's objects: reads traefik.yaml, and adds the parts that depend on the options."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Watches kinds of the Gateway API that may be missing, as with older CRDs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Final

@@ -1,7 +1,5 @@
 """Checks the flags of `knarr ingress enable`, and converts them to settings."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_address, ip_network

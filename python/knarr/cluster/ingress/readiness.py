@@ -1,7 +1,5 @@
 """Follows Traefik's own objects on the leading master, and decides when Traefik can answer ACME challenges."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Mapping

@@ -8,8 +8,6 @@ Every master does this. `knarr ingress disable` changes the settings before it d
 the settings after the objects. So nothing that the command has deleted comes back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Finds the faults of all Ingresses, Gateways and routes that the built-in ingress should serve. No I/O."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The options of `knarr ingress enable`. They are kept in a ConfigMap, so every master has the same options."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

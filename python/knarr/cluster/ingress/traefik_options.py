@@ -1,7 +1,5 @@
 """What the running Traefik offers to routes, read from its DaemonSet and its ConfigMap."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

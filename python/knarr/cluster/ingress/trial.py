@@ -4,8 +4,6 @@ A rolling update alone is not safe enough. With bad arguments it keeps the old p
 hosts restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from contextlib import suppress

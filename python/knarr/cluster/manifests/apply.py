@@ -1,7 +1,5 @@
 """Applies objects with server-side apply, each after the objects that it depends on."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 If they were created now, they would start with empty volumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 
@@ -15,6 +13,7 @@ from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, STATEFUL_SETS
 from knarr.cluster.manifests.reader import Manifest
 from knarr.files.own_files import FileError
 from knarr.kits.text.wording import command
+lazy from knarr.undo.bin import Bins
 
 SEARCH_SECONDS: Final = 10.0
 REPLICAS_MAX: Final = 1000  # The claims of at most this many pods of a StatefulSet are checked.
@@ -31,8 +30,6 @@ async def hold_back(client: HttpClient, manifests: Iterable[Manifest]) -> dict[M
             new[each] = claims
     if not new:
         return {}
-    from knarr.undo.bin import Bins  # A master rarely needs this package.
-
     deleted = await Bins(client).deleted_claims(SEARCH_SECONDS)
     errors = {}
     for manifest, claims in new.items():

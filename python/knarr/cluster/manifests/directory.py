@@ -1,7 +1,5 @@
 """Finds and reads the files of the manifests directory."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterable

@@ -7,8 +7,6 @@ applied again until their file changes. `knarr status` reads the outcome from a 
 objects still exist. A deleted object is not created again here: its owner may first want to restore its volumes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Parses a manifest into objects with line numbers, so that an error from the server can be traced to a line."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ edited. No clocks are compared. A record is stored as a Secret, because the dige
 the file.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

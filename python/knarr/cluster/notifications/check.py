@@ -5,8 +5,6 @@ changes the ledger. The sender saves and shares the ledger before and after a de
 a message, but loses none.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reduces a verdict to faults with stable keys, and says which of them belong together."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Mapping

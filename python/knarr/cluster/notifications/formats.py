@@ -5,8 +5,6 @@ Messages contain names that tenants choose, so no text may turn into an @-mentio
 Sources: ntfy's "Publishing", Slack's "Text object", and Discord's "Execute Webhook".
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Decides what the owner is told. One real fault is one incident, with one message at its start and one at its end."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple

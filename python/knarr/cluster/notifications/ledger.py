@@ -4,8 +4,6 @@ If one copy lacks an entry, a merge must know whether the entry was removed ther
 id consists of its author and a serial number. For each author, a ledger records the highest number seen so far.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final

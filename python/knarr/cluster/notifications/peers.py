@@ -1,7 +1,5 @@
 """Exchanges ledgers with the notifiers of other masters, through /knarr/v1/notifier. It needs no Raft majority."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The process of one check. It connects check.py to this host."""
 
-from __future__ import annotations
-
 import logging
 import os
 import secrets

@@ -1,7 +1,5 @@
 """The receivers of messages and of the heartbeat, and what their responses mean. All raise DeliveryError."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final, Protocol
 from urllib.parse import urlsplit

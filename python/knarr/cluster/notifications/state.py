@@ -1,7 +1,5 @@
 """The notifier's state. All of it is in the supervisor's memory, and the ledger is also in the data directory."""
 
-from __future__ import annotations
-
 import json
 import logging
 import time

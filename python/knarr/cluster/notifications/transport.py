@@ -1,7 +1,5 @@
 """Sends an HTTP request, or runs a command, within a time limit. Errors never quote a URL or a receiver's response."""
 
-from __future__ import annotations
-
 import base64
 import os
 import signal

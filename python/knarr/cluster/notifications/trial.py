@@ -1,7 +1,5 @@
 """`knarr notify test`: sends a message to each receiver, and requests the heartbeat."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tracks how long each fault has been present or absent. Each master has its own `Watch`, which a restart resets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Builds CA certificates, including the Raft and front proxy CAs, which derive from the cluster CA's key."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Sequence
 from contextlib import suppress

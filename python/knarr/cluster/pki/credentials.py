@@ -1,7 +1,5 @@
 """Finds what is wrong with this host's certificates and keys. It reads only local files, and changes none."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Callable
 from pathlib import Path

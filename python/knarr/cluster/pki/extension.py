@@ -5,8 +5,6 @@ publishes the extended CA as the next rotation state, with the same keys and sta
 state as in any rotation.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from pathlib import Path

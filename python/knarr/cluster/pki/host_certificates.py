@@ -12,8 +12,6 @@ ServiceAccount tokens change only in a rotation (keyring.py), during which `ca.c
 subjects are those of Kubernetes' "PKI certificates and requirements", and also name the host.
 """
 
-from __future__ import annotations
-
 import datetime
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """This host's key file for encrypted Secrets. The file is checked before a start."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -5,8 +5,6 @@ servers send that cross-signed certificate after their own. So a client that rea
 still trusts the servers. The reverse does not hold: the new CA does not sign the old CA's key.
 """
 
-from __future__ import annotations
-
 import base64
 import datetime
 import json
@@ -16,7 +14,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, InvalidTag
@@ -52,9 +49,7 @@ from knarr.kits.crypto.certificates import (
 )
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.system.presence import exists
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import SignedRotation
+lazy from knarr.cluster.documents import SignedRotation
 
 # A client that trusts only an old CA keeps working for this many rotations. rustls follows at most six intermediates.
 CHAIN_MAX = 4

@@ -1,7 +1,5 @@
 """Kubeconfigs: for the roles of this host, for its administrator, and for use elsewhere."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 
@@ -10,6 +8,7 @@ from knarr.cluster.config import Config, bracket_ipv6, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.kits.system.presence import exists, is_file
 from knarr.kits.text.printing import echo
+lazy from knarr.cluster.settings import exported_kubeconfig
 
 
 def write_all(config: Config) -> None:
@@ -30,8 +29,6 @@ def write_exported(config: Config, path: Path) -> None:
 
     If the user has put an unrelated file there, this only warns, and the host still starts.
     """
-    from knarr.cluster.settings import exported_kubeconfig
-
     present = path.read_bytes() if is_file(path) else b""
     content = exported_kubeconfig.updated(present, render_standalone(config, f"server: {config.external_url}"))
     if content is None:

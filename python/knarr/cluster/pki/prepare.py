@@ -4,8 +4,6 @@ A short-lived child process checks and creates the certificates, so that long-li
 libraries for that.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os
@@ -16,7 +14,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import hashlib
 
 from knarr.cluster.api import masters
 from knarr.cluster.child import run_in_child
@@ -27,9 +25,8 @@ from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory, read_if_present
 from knarr.kits.system.presence import exists, is_dir, is_file
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import CertificateStamp
+lazy from knarr.cluster.documents import CertificateStamp
+lazy from knarr.cluster.pki import host_certificates
 
 RENEWAL_CHECK_SECONDS = 24 * 3600
 LOCK_SECONDS_MAX = 300.0
@@ -203,8 +200,6 @@ def may_need_renewal(config: Config) -> bool:
 
 def credential_digests(config: Config) -> dict[str, str]:
     """The current certificates, keys and kubeconfigs: path to digest. Raises OSError if one is missing."""
-    import hashlib  # Imported late, so that only the child loads OpenSSL.
-
     paths = [path for path in sorted(config.paths.pki.iterdir()) if path.suffix in CHECKED_SUFFIXES]
     return {str(path): hashlib.sha256(path.read_bytes()).hexdigest() for path in [*paths, *kubeconfig_paths(config)]}
 
@@ -221,8 +216,6 @@ def ensure_certificates(config: Config) -> None:
     """Check the certificates, and create what is missing. Raises Refusal, OSError."""
     if certificates_current(config):
         return
-    from knarr.cluster.pki import host_certificates
-
     host_certificates.ensure(config)
     stamp: CertificateStamp = {
         "version": STAMP_VERSION,

@@ -5,8 +5,6 @@ CA, so until all masters are upgraded, each also keeps a legacy certificate that
 trusts the cluster's CA only while the legacy certificate's file exists.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from knarr.cluster.config import Config, write_private

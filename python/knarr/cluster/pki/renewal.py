@@ -5,12 +5,10 @@ reuses the node's private keys, so each key always matches its certificate. Runn
 themselves.
 """
 
-from __future__ import annotations
-
 import datetime
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from knarr.cluster.api.admin_client import call, translate_api_errors
 from knarr.cluster.config import Config, write_private
@@ -22,9 +20,7 @@ from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 from knarr.kits.crypto.certificates import create_signing_request, is_issued_by
 from knarr.kits.system.presence import glob
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import RenewalReply, RenewalRequest
+lazy from knarr.cluster.documents import RenewalReply, RenewalRequest
 
 
 @dataclass(frozen=True, slots=True)

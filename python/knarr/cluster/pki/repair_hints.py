@@ -1,7 +1,5 @@
 """The hints for lost or rejected certificates and keys. None of them deletes data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from knarr.cluster.api import masters

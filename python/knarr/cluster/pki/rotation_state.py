@@ -10,19 +10,15 @@ hosts have reached the previous stage. Each host copies the document to its `pki
 (keyring.py). So after a crash, a host can finish its stage without the cluster. This module loads no cryptography.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr.kits.crypto.pem import key_id
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import SignedRotation
+lazy from knarr.cluster.documents import SignedRotation
 
 NAMESPACE, SECRET, FIELD = "kube-system", "knarr-keys", "rotation"
 FILE: Final = "rotation.state"

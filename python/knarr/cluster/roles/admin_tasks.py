@@ -3,8 +3,6 @@
 The modules of the larger tasks are imported only when they are in use.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -22,6 +20,9 @@ from knarr.cluster.volumes.service import VolumeService
 from knarr.controllers.runtime.leadership import Leadership
 from knarr.conventions.image_space import REQUEST_LABEL
 from knarr.kits.tasks import Latch, TaskSet
+lazy from knarr.cluster.image_collector import respond_to_nodes
+lazy from knarr.cluster.ingress import fault_events, monitor, repair
+lazy from knarr.cluster.manifests.follower import FIELD_MANAGER, DirectoryFollower
 
 
 async def run_until(config: Config, end: Callable[[], Awaitable[object]]) -> None:
@@ -46,8 +47,6 @@ async def _supervise_until(end: Callable[[], Awaitable[object]], **work: Callabl
 
 
 async def _follow_manifests(config: Config, root: Path) -> None:
-    from knarr.cluster.manifests.follower import FIELD_MANAGER, DirectoryFollower
-
     async with HttpClient(admin_connection(config), user_agent=FIELD_MANAGER) as client:
         await DirectoryFollower(client, root, config.node_name, config.paths.manifest_state).run()
 
@@ -65,8 +64,6 @@ async def _collect_images(client: HttpClient) -> None:
         while True:
             if requests.versions:
                 await Leadership(client).wait_until_leading(())
-                from knarr.cluster.image_collector import respond_to_nodes
-
                 await respond_to_nodes(client, recorder)
             await requested.wait()
 
@@ -88,8 +85,6 @@ async def _follow_ingress_settings(config: Config) -> None:
     async def keep_objects() -> None:
         while True:
             if sink.objects or copies.versions:
-                from knarr.cluster.ingress import repair
-
                 await repair.run(client, repair_due)
             else:
                 await repair_due.wait()
@@ -110,8 +105,6 @@ async def _follow_ingress_settings(config: Config) -> None:
 
 
 async def _watch_routes_while_leading(client: HttpClient, settings: IngressSettings) -> None:
-    from knarr.cluster.ingress import fault_events, monitor
-
     leadership = Leadership(client)
     work = partial(monitor.run, client, settings) if settings.enabled else partial(fault_events.delete_all, client)
     while True:

@@ -1,7 +1,5 @@
 """`knarr agent`: the node agent, with the service proxy and cluster DNS in the same process."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import signal
@@ -9,7 +7,6 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from knarr.agent import AgentConfig, AgentError, run
@@ -23,13 +20,11 @@ from knarr.cluster.roles import node_key_follower, settings_followers
 from knarr.cluster.settings import log_config, node_settings, registration, shared, store_settings, volume_settings
 from knarr.cluster.supervision import node_netns, notify
 from knarr.network.virtual.pool import VirtualConfig, parse_pool
+lazy from knarr.agent.agent import Companion, CompanionTask
 
 log = logging.getLogger(__name__)
 
 HTTPS_PORT = 443
-
-if TYPE_CHECKING:
-    from knarr.agent.agent import Companion, CompanionTask
 
 
 def run_for_cluster(config: Config) -> None:

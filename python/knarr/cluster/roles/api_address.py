@@ -1,19 +1,16 @@
 """Lets this master's server hold the API's virtual address. The code for it is loaded only if the address is set."""
 
-from __future__ import annotations
-
 import logging
 import threading
-from typing import TYPE_CHECKING
 
 from knarr.apiserver import ApiServer
 from knarr.cluster.api import masters
 from knarr.cluster.config import Config, load
 from knarr.cluster.pki.prepare import ensure_certificates, lock_directory
 from knarr.cluster.refusal import Refusal
-
-if TYPE_CHECKING:
-    from knarr.network.virtual.announcer import Announcer
+lazy from knarr.client import Connection
+lazy from knarr.network.virtual.announcer import Announcer
+lazy from knarr.network.virtual.leases import MasterLeases
 
 log = logging.getLogger(__name__)
 
@@ -37,9 +34,6 @@ class ApiAddress:
         config = self._config
         if not config.api_address:
             return
-        from knarr.client import Connection
-        from knarr.network.virtual.announcer import Announcer
-        from knarr.network.virtual.leases import MasterLeases
 
         def open_leases() -> MasterLeases:
             ca, certificate, key = (config.paths.pki / name for name in ("ca.crt", "admin.crt", "admin.key"))

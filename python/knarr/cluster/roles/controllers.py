@@ -1,7 +1,5 @@
 """`knarr controllers`: the controllers, against this machine's server or any other."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any
@@ -17,6 +15,8 @@ from knarr.controllers.runtime import RunConfig, run
 from knarr.controllers.runtime.main import run_until_outdated
 from knarr.kits.system.memory import release_memory
 from knarr.kits.ticks import until_tick
+lazy from knarr.client.kubeconfig import ConfigError  # loads HTTP and TLS
+lazy from knarr.controllers.runtime.lease import LostLease
 
 
 def run_for_cluster(config: Config) -> None:
@@ -63,9 +63,6 @@ def _run_config(config: Config, serial: int) -> RunConfig:
 
 def run_for_kubeconfig(kubeconfig: str, root_ca: str | None) -> None:
     """Run against the cluster in a kubeconfig. A Lease selects one of several instances."""
-    from knarr.client.kubeconfig import ConfigError  # loads HTTP and TLS
-    from knarr.controllers.runtime.lease import LostLease
-
     try:
         run(RunConfig(kubeconfig=kubeconfig, root_ca=root_ca, leader_elect=True, on_ready=notify.report_ready))
     except ConfigError as error:

@@ -1,7 +1,5 @@
 """Keeps a running master's group record current, and stops the server when it must not serve."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import secrets
@@ -19,6 +17,8 @@ from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
 from knarr.kits.system.presence import exists
 from knarr.kits.ticks import until_tick
+lazy from knarr.client.errors import ApiError
+lazy from knarr.cluster.api.admin_client import call_at
 
 RECORD_SECONDS = 1.0
 PROBE_SECONDS = 5.0
@@ -220,9 +220,6 @@ class GroupWatch:
 
         This host makes the contact, because that master may not know this host's address.
         """
-        from knarr.client.errors import ApiError
-        from knarr.cluster.api.admin_client import call_at
-
         try:
             call_at(self._config, address, "POST", GROUP, {"group": self.group()})
         except (ApiError, Refusal) as error:

@@ -1,7 +1,5 @@
 """Lets this master also listen on the host's IPv6 address, once the cluster has IPv6 or --node-ip names one."""
 
-from __future__ import annotations
-
 import logging
 
 from knarr.apiserver import ApiServer
@@ -12,6 +10,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.conventions import ipv6
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
+lazy from knarr.network.linux.ipv6 import detect_address
 
 log = logging.getLogger(__name__)
 
@@ -44,8 +43,6 @@ class Ipv6Listener:
     def _detect(self) -> str:
         if not self._has_ipv6():
             return ""
-        from knarr.network.linux.ipv6 import detect_address
-
         return detect_address(self._config.node_ip, self._address or self._address_of_node())
 
     def _address_of_node(self) -> str:

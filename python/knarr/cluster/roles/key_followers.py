@@ -7,13 +7,10 @@ On a master, each process writes the serial that it has loaded to a file in `run
 reads. The agent's part is in `node_key_follower.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from knarr.cluster.config import Config, saved_settings, write_private
 from knarr.cluster.pki import rotation_state
@@ -25,9 +22,10 @@ from knarr.kits.objects import Object
 from knarr.kits.system.paths import read_if_present
 from knarr.kits.system.presence import exists
 from knarr.kits.ticks import ticks_with_changes
-
-if TYPE_CHECKING:
-    from knarr.apiserver.local import Local
+lazy from knarr.apiserver.bootstrap.objects import publish_client_ca
+lazy from knarr.apiserver.local import Local
+lazy from knarr.cluster.pki import extension, host_certificates, keyring
+lazy from knarr.cluster.pki.keyring import without_retired_cas
 
 POLL_SECONDS = 1.0
 STOP_SECONDS_MAX = 1.0  # How long to wait for the thread's write. Stopping the server aborts a longer write.
@@ -49,8 +47,6 @@ def mark_loaded(config: Config, role: str, serial: int) -> None:
 
 def apply_rotation_document(config: Config, document: str) -> None:
     """Update this host's keys and certificates from a rotation document. Raises Refusal."""
-    from knarr.cluster.pki import host_certificates, keyring
-
     with lock_directory(config.paths.data_dir):
         try:
             keyring.save_state_if_newer(config.paths.pki, document, config.master)
@@ -159,8 +155,6 @@ class ServerKeyFollower:
 
         Does nothing if the Secret has a state that this master has not loaded yet. A concurrent write wins.
         """
-        from knarr.cluster.pki import extension, keyring
-
         pki, secret = self._config.paths.pki, self._read_secret()
         published = rotation_state.rotation_document(secret)
         with lock_directory(self._config.paths.data_dir):
@@ -179,8 +173,5 @@ class ServerKeyFollower:
         log.info("published the extended CA")
 
     def _publish_client_ca(self, state: rotation_state.Rotation) -> None:
-        from knarr.apiserver.bootstrap.objects import publish_client_ca
-        from knarr.cluster.pki.keyring import without_retired_cas
-
         ca, front_proxy = ((self._config.paths.pki / name).read_text() for name in ("ca.crt", "front-proxy-ca.crt"))
         publish_client_ca(self._local, ca, front_proxy, lambda bundle: without_retired_cas(bundle, state))

@@ -3,8 +3,6 @@
 The master's server does this, because NodeRestriction lets no node choose its role or change its taints.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The part of a master's /metrics that comes from its data directory, and from the controllers' process."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

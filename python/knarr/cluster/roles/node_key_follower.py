@@ -1,12 +1,10 @@
 """The agent's part of following a key rotation; `key_followers.py` shows the order of a host's processes."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from knarr.client.resources import NODES, SECRETS
 from knarr.cluster.config import Config
@@ -16,9 +14,10 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles.key_followers import apply_rotation_document, loaded_serial
 from knarr.kits.crypto.pem import key_id
 from knarr.kits.tasks import report_healthy
-
-if TYPE_CHECKING:
-    from knarr.agent.agent import Companion
+lazy from knarr.agent.agent import Companion
+lazy from knarr.client import Informer
+lazy from knarr.client.informer import ObjectSink
+lazy from knarr.cluster.pki import keyring, renewal
 
 PROCESS_POLL_SECONDS = 0.1  # How often the agent checks the other processes.
 PROCESS_SECONDS_MAX = 30.0  # After this time, the agent reports any process that has not loaded the keys.
@@ -29,9 +28,6 @@ async def follow_key_rotations(
     config: Config, companion: Companion, listener: Callable[[dict[str, Any]], None]
 ) -> None:
     """Follow rotations until cancelled, and close the node's port to removed hosts. `listener` gets the Secret."""
-    from knarr.client import Informer
-    from knarr.client.informer import ObjectSink
-
     changed = asyncio.Event()
 
     def on_secret(_event: str, secret: dict[str, Any], _before: dict[str, Any] | None) -> None:
@@ -88,8 +84,6 @@ async def _follow_document(config: Config, companion: Companion, document: str) 
 
 
 def _apply_on_node(config: Config, document: str) -> None:
-    from knarr.cluster.pki import renewal
-
     apply_rotation_document(config, document)
     state = rotation_state.read_local(config.paths.pki)
     if state is not None and state.stage in (RENEWED, RETIRED) and not renewal.has_current_issuer(config):
@@ -97,8 +91,6 @@ def _apply_on_node(config: Config, document: str) -> None:
 
 
 def _has_valid_signature(config: Config, document: str) -> bool:
-    from knarr.cluster.pki import keyring
-
     try:
         keyring.verify_state(config.paths.pki, document)
     except ValueError:

@@ -3,8 +3,6 @@
 Every master does this for the deletions that it sees. The first master to write wins.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

@@ -1,7 +1,5 @@
 """`knarr scheduler`: the scheduler alone, for any Kubernetes cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import uuid

@@ -1,7 +1,5 @@
 """`knarr server`: the API server with its store and scheduler."""
 
-from __future__ import annotations
-
 import logging
 import os
 import signal
@@ -53,6 +51,7 @@ from knarr.kits.system.memory import release_memory
 from knarr.kits.system.presence import exists
 from knarr.kits.text.quantity import quantity
 from knarr.kits.ticks import until_tick
+lazy from knarr.cluster.status.delivery_status import current_state
 
 # How often the certificate files are checked.
 POLL_SECONDS = 10
@@ -169,8 +168,6 @@ def announce_lease_interval(server: ApiServer, config: Config) -> None:
 
 
 def notifier_state(config: Config) -> bytes:
-    from knarr.cluster.status.delivery_status import current_state  # Imported late: it is rarely needed.
-
     return current_state(config)
 
 

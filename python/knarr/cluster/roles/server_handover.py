@@ -1,7 +1,5 @@
 """Before a planned stop, a master hands its leadership and then its nodes to other masters. It serves meanwhile."""
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -4,8 +4,6 @@ The settings are saved before the store is open. So `resolve_config` marks a cha
 reverts it. An unchanged value is never refused, because earlier releases allowed it to differ from the ServiceCIDR.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Final
 
@@ -14,6 +12,8 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
+lazy from knarr.conventions import ipv6
+lazy from knarr.network.pod_routes.pod_ranges import added_ranges
 
 ADDRESS: Final = ("networking.k8s.io", "v1", "servicecidrs", "", "kubernetes")
 
@@ -43,7 +43,4 @@ def confirm_service_cidr(local: Local, config: Config) -> bool:
 
 def pod_ranges(config: Config, system: Object) -> list[str]:
     """The ranges that an added ServiceCIDR must not overlap. system: the Namespace kube-system."""
-    from knarr.conventions import ipv6  # Imported late, because few servers ever need it.
-    from knarr.network.pod_routes.pod_ranges import added_ranges
-
     return [config.cluster_cidr, *map(str, (*added_ranges(system), *ipv6.pod_ranges(system)))]

@@ -6,15 +6,14 @@ Every node already watches that Secret. A server applies a change while it runs.
 their settings only at startup, so they restart to apply a change.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import random
 import signal
 import threading
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import asyncio
 
 from knarr.client.resources import NODES
 from knarr.cluster.config import Config
@@ -24,10 +23,10 @@ from knarr.cluster.settings.declarations import HOST
 from knarr.cluster.settings.validation import check_setting
 from knarr.errors import NotFound
 from knarr.kits.ticks import ticks_with_changes
-
-if TYPE_CHECKING:
-    from knarr.agent.agent import Companion
-    from knarr.apiserver.local import Local
+lazy from knarr.agent.agent import Companion
+lazy from knarr.apiserver.hosts import update_secret
+lazy from knarr.apiserver.local import Local
+lazy from knarr.kits.tasks import Latch, report_healthy
 
 log = logging.getLogger(__name__)
 
@@ -107,8 +106,6 @@ class ServerSettingsFollower:
         return synced.decode(secret_value(secret, CHANGES_KEY))
 
     def _publish(self) -> None:
-        from knarr.apiserver.hosts import update_secret  # Agents do not load the server's modules.
-
         page = self._local.request("list", "", "v1", "nodes", query={"limit": "1"})
         nodes = len(page["items"]) + page["metadata"].get("remainingItemCount", 0)
 
@@ -124,8 +121,6 @@ class AgentSettingsFollower:
     of the settings in effect."""
 
     def __init__(self, config: Config) -> None:
-        from knarr.kits.tasks import Latch  # The server needs no event loop.
-
         self._config = config
         self._secret: Mapping[str, Any] | None = None
         self._changed = Latch()
@@ -135,10 +130,6 @@ class AgentSettingsFollower:
         self._changed.set()
 
     async def follow_settings(self, companion: Companion) -> None:
-        import asyncio
-
-        from knarr.kits.tasks import report_healthy
-
         while True:
             config = self._config
             if stored := synced.decode(secret_value(self._secret, CHANGES_KEY)):

@@ -10,8 +10,6 @@ the group record. Releases up to 0.3 have no group record. For them, a skipped R
 each start of a single master uses up a term.
 """
 
-from __future__ import annotations
-
 import logging
 from copy import deepcopy
 from typing import Final

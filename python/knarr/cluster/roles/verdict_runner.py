@@ -1,7 +1,5 @@
 """Computes verdicts for the server's route. A child process does the work, so that the server's memory stays small."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

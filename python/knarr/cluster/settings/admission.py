@@ -1,7 +1,5 @@
 """The settings of admission plugins: which optional ones run, Pod Security's defaults, and directories of manifests."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -15,6 +13,7 @@ from knarr.files import admission_manifests, kube_file
 from knarr.files.admission_manifests import DIRECTORY, PLUGINS
 from knarr.files.kube_file import FieldSteps, KubeFile, OneOf, Required, Unsupported
 from knarr.kits.api_level import MAJOR, MINOR
+lazy from knarr.admission import BUILT_IN, all_plugins, optional_plugins
 
 POD_SECURITY: Final = "PodSecurity"
 
@@ -89,8 +88,6 @@ def check(config: Config) -> None:
     """Raises Refusal for a plugin that knarr lacks."""
     if not config.enable_admission_plugins:
         return
-    from knarr.admission import BUILT_IN, all_plugins, optional_plugins
-
     optional = [plugin.name for plugin in optional_plugins()]
     for name in config.enable_admission_plugins:
         if name not in (*optional, *BUILT_IN, *(plugin.name for plugin in all_plugins())):

@@ -1,19 +1,15 @@
 """The flags `--audit-...`: their checks, and what they mean for the API server."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security
 from knarr.cluster.settings.declarations import DEFAULTS, HOST, Config
 from knarr.cluster.settings.setting import flag_of
 from knarr.kits.system.presence import is_dir, is_file
-
-if TYPE_CHECKING:
-    from knarr.apiserver.audit import AuditOptions
+lazy from knarr.apiserver.audit import AuditOptions
+lazy from knarr.apiserver.audit.log_file import LogFile
 
 
 def check(config: Config) -> None:
@@ -56,9 +52,6 @@ def _is_in_use(config: Config, path: Path) -> bool:
 
 def options(config: Config) -> AuditOptions | None:
     """The API server's audit options; None without a policy. Raises Refusal."""
-    from knarr.apiserver.audit import AuditOptions
-    from knarr.apiserver.audit.log_file import LogFile
-
     if not config.audit_policy_file:
         return None
     files = security.saved_file_contents(config)

@@ -3,8 +3,6 @@
 The rules are kube-apiserver's (apiserver `pkg/apis/apiserver/validation`). The core compiles the expressions.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Hashable, Iterator, Mapping, Sequence

@@ -3,14 +3,14 @@
 No message repeats a value that may contain a key.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
+lazy import configparser
+lazy from importlib.util import find_spec
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import S3, Config
@@ -90,8 +90,6 @@ def check_server(endpoint: str, region: str) -> None:
 
 def require_library() -> None:
     """Raises Refusal if obstore is not installed. It does not import the library."""
-    from importlib.util import find_spec
-
     if find_spec("obstore") is None:
         hint = f"install it: {sys.executable} -m pip install '{REQUIREMENT}'"
         raise Refusal("S3 needs the Python package obstore, which is the extra knarr[s3]", hint)
@@ -124,8 +122,6 @@ def load_access(values: Mapping[str, Any]) -> S3Access:
 
 def _read_keys(path: str) -> list[str]:
     """Read the access keys from a credentials file: from the profile `default`, or from its only profile."""
-    import configparser
-
     flag, parser = "--snapshot-s3-credentials", configparser.ConfigParser(interpolation=None)
     hint = f"write the lines `[default]`, `{KEY_NAMES[0]} = ...` and `{KEY_NAMES[1]} = ...`"
     try:

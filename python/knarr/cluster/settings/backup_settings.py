@@ -1,7 +1,5 @@
 """The flags `--snapshot-...`: when a master makes backups, where it stores them, and which keys encrypt them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ This module uses the YAML syntax tree, which has line numbers and leaves scalars
 of its value, as on the command line, so `node-name: 007` and `gpu: no` stay as written.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -14,6 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+lazy import difflib
 
 from knarr.client.local_cluster import HOST_CONFIG
 from knarr.cluster.refusal import Refusal
@@ -167,8 +166,6 @@ def nearest_key(key: str, cutoff: float = 0.7) -> str | None:
     """The most similar valid key, if its similarity (0 to 1) reaches the cutoff."""
     if key in KEYS:
         return key
-    import difflib
-
     return FOREIGN_KEYS.get(key) or next(iter(difflib.get_close_matches(key.lower(), KEYS, 1, cutoff)), None)
 
 

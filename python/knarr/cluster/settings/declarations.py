@@ -1,7 +1,5 @@
 """Declares each setting of a host: its flag, help, default and check. validation.py checks their combinations."""
 
-from __future__ import annotations
-
 import dataclasses
 import ipaddress
 import json

@@ -4,8 +4,6 @@ Each half has a field of its own, so the original field holds IPv4 alone, which 
 only seed the store (apiserver/bootstrap/ipv6.py): a cluster can have IPv6 although no host has these settings.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping
 from ipaddress import IPv6Address, IPv6Network
@@ -16,6 +14,7 @@ from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.parsing import NODES_BITS_MAX
 from knarr.cluster.settings.setting import IPV6_FIELDS, flag_of
 from knarr.conventions.ipv6 import NODE_PREFIX_DEFAULT, Ipv6Ranges
+lazy from knarr.network.linux.ipv6 import detect_address
 
 POD_EXAMPLE: Final = "fd00:10:244::/56"
 SERVICE_EXAMPLE: Final = "fd00:10:96::/112"
@@ -210,8 +209,6 @@ def check_change(config: Config, before: Config) -> list[str]:
 
 def public_address(config: Config) -> str:
     """This host's IPv6 address if the internet may reach it; else ""."""
-    from knarr.network.linux.ipv6 import detect_address  # A cluster without IPv6 starts faster without this import.
-
     try:
         address = config.ipv6_node_ip or detect_address(config.node_ip)
     except OSError:

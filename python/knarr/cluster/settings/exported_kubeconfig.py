@@ -3,8 +3,6 @@
 knarr recognizes its own entries by name, not by certificate, because a reset or a new CA changes the certificates.
 """
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 from typing import Any, Final

@@ -1,8 +1,6 @@
 """Warns if other users could replace a file that gives control of this host or the cluster. It is only a warning,
 because refusing to start would take a running cluster down when it is upgraded."""
 
-from __future__ import annotations
-
 import os
 import stat
 from contextlib import suppress
@@ -15,6 +13,7 @@ from knarr.cluster.settings.security import READERS
 from knarr.cluster.settings.setting import flag_of
 from knarr.kits.system.presence import is_dir
 from knarr.kits.system.trusted_paths import find_exposure
+lazy from knarr.cluster.settings.admission import manifest_directories  # loads the core
 
 _FIELDS: Final = (*READERS, "config_file", "cni_bin_dir", "encryption_provider_config", "store_ca")
 
@@ -22,8 +21,6 @@ _FIELDS: Final = (*READERS, "config_file", "cni_bin_dir", "encryption_provider_c
 def warnings(config: Config) -> list[str]:
     paths = [getattr(config, field) for field in _FIELDS]
     if config.admission_control_config_file:
-        from knarr.cluster.settings.admission import manifest_directories  # loads the core
-
         paths += manifest_directories(config)
     if config.notify_command:
         paths.append(notify_settings.find_program(config.notify_command))

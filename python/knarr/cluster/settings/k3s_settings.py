@@ -3,8 +3,6 @@
 Sources: k3s' manual, "k3s server" and "k3s agent"; k3s `pkg/cli/cmds/server.go`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """The flags that say where a cluster is. The configuration file may have them too."""
 
-from __future__ import annotations
-
 from knarr.cluster.settings.setting import Setting
 
 DATA_DIR = Setting("data-dir", "path", "DIR", "The directory of the cluster's files.")

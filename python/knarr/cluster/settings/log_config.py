@@ -1,13 +1,13 @@
 """The flags `--logs-...`, which are the `logs` section of the configuration file."""
 
-from __future__ import annotations
-
 import dataclasses
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.parsing import parse_log_age
 from knarr.logs.settings import LogEndpoint, LogSettings
+lazy from knarr.kits.text.quantity import quantity
+lazy from knarr.logs import credentials as log_credentials  # loads OpenSSL
 
 NONE = "none"
 """This value disables the log store or all receivers, including those inherited at the join."""
@@ -30,8 +30,6 @@ def validate(config: Config) -> Config:
 
 
 def log_settings(config: Config) -> LogSettings:
-    from knarr.kits.text.quantity import quantity
-
     return LogSettings(
         collect=config.logs_collect and "log-store" not in config.disable,
         max_age_seconds=parse_log_age(config.logs_max_age),
@@ -71,8 +69,6 @@ def check_files(config: Config, before: Config | None) -> None:
         for each in endpoints:
             if each is None or each in known or not each.options():
                 continue
-            from knarr.logs import credentials as log_credentials  # loads OpenSSL
-
             try:
                 log_credentials.tls_context(each)
                 log_credentials.read_headers(each)

@@ -1,7 +1,5 @@
 """Parses stub domains, durations, and the flags `--system-reserved` and `--eviction-hard`, which are like kubelet's."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Sequence
@@ -9,6 +7,10 @@ from collections.abc import Iterable, Sequence
 from knarr import values
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.human_time import days_as_hours
+lazy from knarr.kits.text.quantity import (
+    QUANTITY_MAX,  # loads `decimal`
+    quantity,  # loads `decimal`
+)
 
 RESOURCES = ("cpu", "memory", "ephemeral-storage", "pid")
 SIGNALS = (
@@ -86,8 +88,6 @@ def parse_pairs(flag: str, items: Iterable[str], separator: str, names: Sequence
 
 def is_quantity(text: str, fractional: bool = False, least: int = 0) -> bool:
     """Whether this is a quantity that fits 64 bits. Only CPUs have thousandths: `memory=500m` is a typing error."""
-    from knarr.kits.text.quantity import QUANTITY_MAX, quantity  # loads `decimal`, which a supervisor rarely needs
-
     if text.endswith(("m", "u", "n")) and not fractional:
         return False
     try:

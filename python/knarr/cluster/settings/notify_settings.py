@@ -1,15 +1,13 @@
 """Checks `notify-url`, `notify-command` and `heartbeat-url`. No message repeats a value, because each may be secret."""
 
-from __future__ import annotations
-
 import os
 import re
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
+lazy import shlex
+lazy import shutil
+lazy from urllib.parse import SplitResult, urlsplit
 
 from knarr.cluster.refusal import Refusal
-
-if TYPE_CHECKING:
-    from urllib.parse import SplitResult
 
 Service = Literal["slack", "discord", "text"]
 
@@ -45,8 +43,6 @@ def check_heartbeat_url(text: str) -> None:
 
 
 def _parse_url(flag: str, text: str) -> SplitResult:
-    from urllib.parse import urlsplit
-
     if not re.match("(?i)https?://", text):
         raise Refusal(f"{flag} does not begin with https:// or http://", _URL_HINT)
     if not re.fullmatch(r"[!-~]+", text) or re.search(r'["<>\\{}#]', text):
@@ -64,8 +60,6 @@ def _parse_url(flag: str, text: str) -> SplitResult:
 
 def parse_command(text: str) -> list[str]:
     """The program and its arguments. Quotes work as in a shell, but no shell runs. Raises Refusal."""
-    import shlex
-
     try:
         words = shlex.split(text)
     except ValueError:
@@ -80,8 +74,6 @@ def parse_command(text: str) -> list[str]:
 
 
 def find_program(command: str) -> str | None:
-    import shutil
-
     return shutil.which(parse_command(command)[0])
 
 

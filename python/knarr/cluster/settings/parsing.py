@@ -1,20 +1,15 @@
 """Checks and parses the values of single settings. An invalid value raises a Refusal that names its flag."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.k3s_settings import PART_HINTS
 from knarr.cluster.settings.node_settings import duration_seconds, is_quantity
 from knarr.kits.crypto import age_keys
-
-if TYPE_CHECKING:
-    from knarr.kits.cron import Schedule
+lazy from knarr.kits.cron import Schedule
 
 DNS_1123_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 PIDS_MAX = 1 << 22  # the kernel rejects a higher limit
@@ -93,8 +88,6 @@ def check_schedule(text: str, flag: str = "--snapshot-schedule-cron") -> None:
 
 def parse_schedule(text: str) -> Schedule:
     """Parse a cron schedule in the host's time zone. Raises ValueError."""
-    from knarr.kits.cron import Schedule
-
     if "TZ=" in text:
         raise ValueError("the time zone is always the host's")
     return Schedule(text, None)

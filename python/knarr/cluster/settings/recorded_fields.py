@@ -1,7 +1,5 @@
 """The fields of a host's saved settings that have no flag, because knarr sets them itself."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 

@@ -1,8 +1,6 @@
 """The initial labels and taints of a Node: `--labels` and `--taints`, like kubelet's --node-labels and
 --register-with-taints."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from knarr.cluster.refusal import Refusal

@@ -5,18 +5,18 @@ A client could bypass such a setting through a master that lacks it. So a joinin
 the settings. Roles use only the saved contents.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import importlib
 import json
 import os
 from collections.abc import Callable, Mapping
 from typing import Any, Final
+lazy import hashlib  # loads OpenSSL
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import DEFAULTS, SECURITY, Config
 from knarr.cluster.settings.setting import FileField, describe_value, flag_of
+lazy from knarr.cluster.settings.admission import manifest_fingerprints  # loads the core
 
 READERS: Final[dict[FileField, str]] = {
     "authentication_config": "knarr.cluster.settings.authentication:read_file",
@@ -85,8 +85,6 @@ def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
     """Digests of `shared_settings` by key, which masters can compare without revealing credentials."""
     if not values:
         return {}
-    import hashlib  # loads OpenSSL
-
     own_paths = {each.key for each in SECURITY if each.type == "path" and each.field not in READERS}
 
     def digest(key: str, value: Any) -> str:
@@ -100,8 +98,6 @@ def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
 
 def host_fingerprints(config: Config) -> dict[str, str]:
     """What must be equal on all masters: the fingerprints of the settings and of admission manifests."""
-    from knarr.cluster.settings.admission import manifest_fingerprints  # loads the core
-
     return fingerprints(shared_settings(config)) | manifest_fingerprints(config, saved_file_contents(config))
 
 

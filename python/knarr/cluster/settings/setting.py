@@ -1,7 +1,5 @@
 """The form of a setting's declaration. The flag, the key of the file and the validation all follow from it."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Callable

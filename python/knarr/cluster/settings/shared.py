@@ -1,7 +1,5 @@
 """The values of the settings on which hosts must agree, for `conventions/shared_settings.py`."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from knarr.cluster.settings.declarations import HOST, SHARED, Config

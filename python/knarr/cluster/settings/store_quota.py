@@ -1,11 +1,11 @@
 """The setting `store-quota`, its default, and what `knarr status` says about the quota."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
+lazy from knarr.kits.system.memory_limit import memory_limit
+lazy from knarr.kits.text.quantity import quantity, whole_value
 
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import Members, Quota
@@ -28,9 +28,6 @@ knarr does not read the real value.
 def quota_bytes(config: Config) -> int:
     """The quota that this master allows. Call this in the server process, because the default depends on the
     memory limit of the calling process."""
-    from knarr.kits.system.memory_limit import memory_limit
-    from knarr.kits.text.quantity import quantity, whole_value
-
     return whole_value(quantity(config.store_quota)) if config.store_quota else default_bytes(memory_limit())
 
 

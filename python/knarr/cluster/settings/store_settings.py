@@ -4,8 +4,6 @@ By default, each master has an embedded store in its data directory. With `--sto
 an external etcd, and the data directory contains only certificates and settings.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping
@@ -18,6 +16,7 @@ from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.settings.unchecked import as_config
 from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
+lazy from knarr import _core
 
 SCHEME = "etcd://"
 MEMBER = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?):([0-9]{1,5})")
@@ -102,8 +101,6 @@ def check_etcd(config: Config) -> None:
     connection = etcd_connection_settings(config) | ({} if exists(config.paths.pki) else {"cluster": ""})
 
     def check_connection() -> None:
-        from knarr import _core
-
         try:
             _core.Store.check(connection)
         except OSError as cause:

@@ -4,8 +4,6 @@ Each value carries the time of its change. The later value wins in every merge: 
 the cluster's values, and in the store. So no restart and no lost copy brings an earlier value back.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

@@ -1,7 +1,5 @@
 """The issuer and the audiences of ServiceAccount tokens. The built-in ones always stay valid."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.cluster.refusal import Refusal

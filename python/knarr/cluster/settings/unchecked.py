@@ -1,7 +1,5 @@
 """Reads settings by name before they are complete or valid."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

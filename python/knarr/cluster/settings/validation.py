@@ -1,7 +1,5 @@
 """Validates the settings of a host, and brings them into their canonical form."""
 
-from __future__ import annotations
-
 import dataclasses
 import ipaddress
 import json
@@ -25,6 +23,7 @@ from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.parsing import NODES_BITS_MAX, parse_domain, parse_network
 from knarr.cluster.settings.setting import Setting
 from knarr.conventions import node_leases
+lazy from knarr.cluster.settings import admission, authentication, virtual_settings
 
 
 def validate(config: Config) -> Config:
@@ -54,8 +53,6 @@ def validate(config: Config) -> Config:
     )
     node_settings.parse_stub_domains(config.dns_stub_domains, config.cluster_domain, config.service_address(10))
     if config.has_virtual_addresses:
-        from knarr.cluster.settings import virtual_settings
-
         virtual_settings.check(config)
     return config
 
@@ -98,8 +95,6 @@ def check_grace_fits(interval: int, grace: int) -> None:
 def check_login_and_admission(config: Config) -> None:
     """Raises Refusal for invalid settings of login and admission. Most hosts have none, and need not load the code."""
     if any(security.is_set(config, each.field) for each in declarations.SECURITY):
-        from knarr.cluster.settings import admission, authentication
-
         authentication.check(config)
         admission.check(config)
 

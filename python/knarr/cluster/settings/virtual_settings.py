@@ -1,7 +1,5 @@
 """Validates `api-address` and `load-balancer-pool`."""
 
-from __future__ import annotations
-
 import os
 import select
 import time

@@ -1,7 +1,5 @@
 """Checks `--volume-backup-dir` and its password file against this host."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 from collections.abc import Mapping

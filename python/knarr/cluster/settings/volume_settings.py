@@ -1,7 +1,5 @@
 """Checks individual `--volume-...` flags. They configure the bin for deleted volumes, and the backups of volumes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.cluster.refusal import Refusal

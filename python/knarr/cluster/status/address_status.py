@@ -1,7 +1,5 @@
 """The virtual addresses and their holders, for `knarr status`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final

@@ -1,7 +1,5 @@
 """The backends of the audit log in `knarr status`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

@@ -1,13 +1,11 @@
 """What could make the backups of volumes useless or unsafe, for `knarr status` and `knarr check`."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.client.resources import CONFIG_MAPS
 from knarr.cluster import identity
@@ -26,9 +24,10 @@ from knarr.conventions.volume_backups import OVERDUE_SECONDS, BackupResult
 from knarr.conventions.volume_verdicts import claim_ref
 from knarr.kits.objects import Object, annotations_of
 from knarr.kits.text.timestamps import seconds_or_zero
-
-if TYPE_CHECKING:
-    from knarr.cluster.status.survey import Survey
+lazy from knarr.cluster.status.survey import Survey
+lazy from knarr.cluster.volumes import masters, password, target, tasks
+lazy from knarr.cluster.volumes.location import SAME_HOST_HINT, holder_of
+lazy from knarr.cluster.volumes.storage import open_storage, read_or_none
 
 PASSWORD_BESIDE_BACKUPS: Final = FaultType("PasswordBesideBackups", "warning")
 PASSWORD_NOT_SAVED: Final = FaultType("BackupPasswordNotSaved")
@@ -45,8 +44,6 @@ def same_host(survey: Survey) -> list[Finding]:
     """Warn of volumes whose backups are on the same host as the volume. Raises ApiError, Refusal."""
     if not survey.is_ready_master or not survey.volumes.volumes:
         return []
-    from knarr.cluster.volumes import masters, tasks  # `knarr status` starts faster without these imports
-
     listing = find(survey.config, CONFIG_MAPS.path(tasks.NAMESPACE, masters.CONFIG_MAP)) or {}
     return masters.same_host_warnings(listing.get("data") or {}, survey.volumes.nodes, survey.volumes.volumes)
 
@@ -84,9 +81,6 @@ def unusable_backups(survey: Survey) -> list[Finding]:
 
 
 def _find_unusable_backups(config: Config, location: str, volumes: Sequence[Object]) -> Iterator[Finding]:
-    from knarr.cluster.volumes import password, target
-    from knarr.cluster.volumes.storage import open_storage, read_or_none
-
     host = host_ref(config.node_name)
     storage = open_storage(config, location, TARGET_SECONDS_MAX)
     if read_or_none(storage, target.ID_FILE):
@@ -128,9 +122,6 @@ def _look_into_target(config: Config, find_in: Callable[[Config, str], Iterator[
 
 
 def _password_findings(config: Config, location: str) -> Iterator[Finding]:
-    from knarr.cluster.volumes import password
-    from knarr.cluster.volumes.storage import open_storage, read_or_none
-
     host = host_ref(config.node_name)
     message = f"the password of the backups of volumes is beside them in {location}, so whoever has them can read them"
     if password.is_file_beside_backups(config):
@@ -155,8 +146,6 @@ def _password_findings(config: Config, location: str) -> Iterator[Finding]:
 def check(config: Config, _host: Host) -> Iterator[Result]:
     if not config.volume_backup_dir:
         return
-    from knarr.cluster.volumes.location import SAME_HOST_HINT, holder_of
-
     if holder_of(config) == config.node_ip:
         message = f"if this host is lost, so are its volumes and all their backups in {config.volume_backup_dir}"
         yield warning(message, SAME_HOST_HINT)

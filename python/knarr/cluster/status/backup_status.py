@@ -1,7 +1,5 @@
 """The backups of this master in `knarr status`."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time
@@ -20,6 +18,7 @@ from knarr.cluster.supervision.processes import role_process
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
 from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.text.human_time import duration
+lazy from knarr.cluster.backup.backup_s3 import Bucket
 
 if TYPE_CHECKING:
     from knarr.cluster.status.document import BackupFile, Backups
@@ -105,8 +104,6 @@ def _directory_problem(config: Config, state: BackupState) -> Refusal | None:
 
 def _inspect_bucket(config: Config, state: BackupState, prefix: Url) -> tuple[Refusal | None, bool]:
     """What is wrong with the bucket now, and whether the last backup is gone from it."""
-    from knarr.cluster.backup.backup_s3 import Bucket
-
     last = state.backups[-1] if state.backups else None
     try:
         backup_s3_settings.require_library()

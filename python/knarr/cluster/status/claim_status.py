@@ -3,8 +3,6 @@
 A failed read raises ApiError or Refusal.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.status.volume_survey import VolumeSurvey

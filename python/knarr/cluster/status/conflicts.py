@@ -1,7 +1,5 @@
 """For `knarr status`: the built-in parts that are still enabled, although a replacement does their work."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cache, partial
 from typing import Final

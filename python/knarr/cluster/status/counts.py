@@ -1,7 +1,5 @@
 """Counts nodes and pods for `knarr status`. Only one page of each list is read, however large the cluster is."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from knarr.cluster.config import Config

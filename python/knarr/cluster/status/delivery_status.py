@@ -1,7 +1,5 @@
 """Whether this master can report faults. The facts come from the notifier's last check (cluster/notifications)."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping

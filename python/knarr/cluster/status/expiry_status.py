@@ -3,8 +3,6 @@
 Each item first gets a warning, and makes the command fail just before it expires.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

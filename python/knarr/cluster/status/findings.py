@@ -1,7 +1,5 @@
 """What the detectors of `knarr status` share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

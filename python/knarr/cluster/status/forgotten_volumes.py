@@ -1,7 +1,5 @@
 """For `knarr status`: the directories of local volumes that the cluster has forgotten in a restore."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

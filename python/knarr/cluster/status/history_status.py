@@ -1,7 +1,5 @@
 """This master's history in `knarr status`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, cast
 

@@ -1,7 +1,5 @@
 """The faults that keep a host from serving at all: of its address, clock and files, its processes, and the API."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final

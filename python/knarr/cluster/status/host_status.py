@@ -1,7 +1,5 @@
 """The document of `knarr status -o json`, and the command's error."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

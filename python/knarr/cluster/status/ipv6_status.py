@@ -1,7 +1,5 @@
 """For `knarr status`: the cluster's IPv6 ranges, the nodes that cannot use them, and the API's IPv6 address."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The OIDC providers of this master in `knarr status`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
@@ -9,9 +7,10 @@ from knarr.cluster.config import Config
 from knarr.cluster.status.findings import CLUSTER
 from knarr.cluster.status.reads import find
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
+lazy from knarr.apiserver.upgrade import RESERVED_NAMES_LEVEL, Upgrade
+lazy from knarr.cluster.settings import authentication, security
 
 if TYPE_CHECKING:
-    from knarr.apiserver.upgrade import Upgrade
     from knarr.cluster.api.documents import LoginProvider
 
 LOGIN_FAILING: Final = FaultType("LoginProviderFailing")
@@ -50,9 +49,6 @@ def open_names(config: Config, upgrade: Upgrade | None) -> Iterator[Finding]:
     """
     if upgrade is None or not (config.authentication_config or config.oidc_issuer_url):
         return
-    from knarr.apiserver.upgrade import RESERVED_NAMES_LEVEL  # These imports load the core.
-    from knarr.cluster.settings import authentication, security
-
     login = authentication.login_options(config, security.saved_file_contents(config))
     if login is None or upgrade["level"] >= RESERVED_NAMES_LEVEL:
         return

@@ -1,7 +1,5 @@
 """Notices a master that has the key of the Secrets only in its memory, for `knarr status` and `knarr down`."""
 
-from __future__ import annotations
-
 from knarr.cluster.api import masters
 from knarr.cluster.config import Config
 from knarr.cluster.pki.key_file import key_file

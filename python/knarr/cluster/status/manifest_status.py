@@ -1,7 +1,5 @@
 """This master's manifests directory in `knarr status`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

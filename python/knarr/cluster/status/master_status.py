@@ -1,7 +1,5 @@
 """For `knarr status` and the repairs: asks each master whether it serves, and what its clock says."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import time
@@ -22,6 +20,7 @@ from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.kits.objects import Object, at, condition
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
+lazy from knarr.apiserver import hosts
 
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import MasterAddress, Member, Members
@@ -72,8 +71,6 @@ def faults(probed: Sequence[Master], has_volumes: Callable[[str], bool] = lambda
 def is_joining(config: Config, name: str, node: Object, now: float) -> bool:
     """Whether a master has just joined, and has not started yet. Its agent starts only once its server is ready.
     node: the master's Node; empty if there is none. Raises ApiError, Refusal, ValueError."""
-    from knarr.apiserver import hosts  # `knarr status` starts faster without this import
-
     record = find(config, SECRETS.path(hosts.NAMESPACE, hosts.SECRET_PREFIX + name))
     joined = int(base64.b64decode(at(record, "data", "valid-from") or "") or 0)
     has_started = seconds_or_zero(condition(node, "Ready").get("lastHeartbeatTime")) >= joined

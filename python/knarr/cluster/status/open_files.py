@@ -1,7 +1,5 @@
 """Keeps `knarr down` from ending a pod if the pod's open files are the last copy of a deleted volume's data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +11,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision.processes import role_process
 from knarr.conventions.volume_directories import directory_reports
 from knarr.kits.text.wording import format_names
+lazy from knarr.agent.local_volumes import LocalVolumes
 
 _SECONDS_MAX: Final = 1.0  # the timeout for each master
 
@@ -37,8 +36,6 @@ def require_no_last_copies(config: Config) -> None:
 
 
 def _require_directories(config: Config) -> None:
-    from knarr.agent.local_volumes import LocalVolumes  # Imported late, because the API usually responds.
-
     volumes = LocalVolumes(config.paths.data_dir, Path(config.volumes_dir) if config.volumes_dir else None)
     if gone := [name for name in volumes.names() if not volumes.copies(name)]:
         raise Refusal(

@@ -1,7 +1,5 @@
 """Asks the other masters for the faults that only they can see, such as those of their backups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """For `knarr status`: which built-in parts are off or have a conflict, and which hosts lack the cluster's settings."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reports which Services have lost their address after a restart with a changed `load-balancer-pool`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from knarr.client.errors import ApiError

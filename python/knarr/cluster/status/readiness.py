@@ -1,7 +1,5 @@
 """Waits for a host to become ready after a start in the background, and reports what is still pending."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial
@@ -15,6 +13,8 @@ from knarr.cluster.waiting import wait_until
 from knarr.conventions.node_readiness import NO_POD_NETWORK
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process
+lazy from knarr.cluster.pki import credentials
+lazy from knarr.cluster.status import master_status
 
 # The timeout of each step. It exceeds the supervisor's timeout, so that the supervisor's error arrives first.
 STALL_SECONDS_MAX = 120.0
@@ -85,9 +85,6 @@ def _check_access(config: Config) -> None:
     """
     if not (why := why_unavailable(config, "/readyz")):
         return
-    from knarr.cluster.pki import credentials  # Imported late, because most starts need no cryptography.
-    from knarr.cluster.status import master_status
-
     if problem := master_status.clock_problem(config) or credentials.certificate_problem(config):
         raise problem
     if why == CERTIFICATE_REJECTED:

@@ -1,8 +1,6 @@
 """The API requests of `knarr status`. A failed request raises ApiError or Refusal, so that it is never mistaken for an
 empty result."""
 
-from __future__ import annotations
-
 from knarr.client.errors import NotFound
 from knarr.client.http import HttpClient
 from knarr.client.pages import list_items

@@ -1,7 +1,5 @@
 """The processes of this host, as `knarr status` shows them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from knarr.cluster.config import Config

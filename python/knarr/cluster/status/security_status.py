@@ -1,7 +1,5 @@
 """For `knarr status`: which masters have other security settings than this one, and mistakes in manifests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

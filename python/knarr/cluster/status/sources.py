@@ -3,8 +3,6 @@
 `knarr why` works on any cluster, with a kubeconfig alone. Its findings form a single source here, `_objects`.
 """
 
-from __future__ import annotations
-
 import gc
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -43,6 +41,7 @@ from knarr.cluster.status.survey import VOLUMES, Survey
 from knarr.conventions.faults import MAY_BE_BOOTING, Finding, is_lasting
 from knarr.conventions.node_faults import PODS_UNREACHABLE, node_findings
 from knarr.kits.objects import name_of
+lazy from knarr.diagnosis import diagnose_all
 
 _LIST_SECONDS_MAX: Final = 30.0  # for each request of `why`
 #: The raised GC threshold. At Python's default, a third of the CPU time goes to GC. One page of a pod list has fewer
@@ -100,8 +99,6 @@ def _objects(survey: Survey) -> Iterator[Finding]:
     """All that `knarr why -A` finds."""
     if not survey.is_ready_master:
         return
-    from knarr.diagnosis import diagnose_all  # `knarr status` starts faster without this import
-
     # Changing the global threshold is safe, because each whole verdict runs in a process of its own.
     gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
     diagnosis = send_to_master(survey.config, diagnose_all, seconds=_LIST_SECONDS_MAX)

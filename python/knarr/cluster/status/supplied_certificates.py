@@ -1,7 +1,5 @@
 """The certificates that the user supplies through this host's settings. knarr cannot renew them."""
 
-from __future__ import annotations
-
 import base64
 import json
 import warnings
@@ -17,6 +15,8 @@ from knarr.cluster.settings import log_config
 from knarr.cluster.settings.setting import flag_of
 from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists, is_file
+lazy from knarr.agent import AgentError
+lazy from knarr.agent.images import registries
 
 NO_RESTART: Final = "replace that file, on every host that has it; that needs no restart"
 RESTART: Final = "replace it there, on every master, and restart them one by one"
@@ -81,9 +81,6 @@ def _files(config: Config) -> Iterator[_Source]:
 def _registry_files(config: Config) -> Iterator[_Source]:
     if not exists(path := config.paths.data_dir / "registries.yaml"):
         return
-    from knarr.agent import AgentError  # `knarr status` starts faster without the agent
-    from knarr.agent.images import registries
-
     with suppress(AgentError):  # The agent reports the error as a failing task.
         for name, registry in registries.read(path).items():
             yield _file(registry.ca, f"for {name}", is_ca=True)

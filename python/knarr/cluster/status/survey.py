@@ -1,7 +1,5 @@
 """The state of this host and its cluster. Each part is read at most once, when it is first needed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -37,10 +35,10 @@ from knarr.cluster.status.volume_survey import VolumeSurvey
 from knarr.conventions.faults import host_ref
 from knarr.kits.objects import Object, condition
 from knarr.kits.text.wording import one_line
+lazy from knarr.cluster.documents import EncryptionStatus
 
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import AuditBackend, LoginProvider, Member, Members
-    from knarr.cluster.documents import EncryptionStatus
     from knarr.cluster.ingress.documents import IngressStatus
     from knarr.cluster.status import document
 

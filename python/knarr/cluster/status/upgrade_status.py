@@ -1,14 +1,8 @@
 """How `knarr status` shows an unfinished upgrade, which does not count as a fault."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.wording import format_names
-
-if TYPE_CHECKING:
-    from knarr.apiserver.upgrade import Upgrade
+lazy from knarr.apiserver.upgrade import Upgrade
 
 
 def lines(upgrade: Upgrade | None) -> list[str]:

@@ -1,7 +1,5 @@
 """Gathers the findings of all sources into one verdict."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Sequence
 from dataclasses import replace

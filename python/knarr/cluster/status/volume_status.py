@@ -1,7 +1,5 @@
 """The backups of the cluster's local volumes in `knarr status`."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Sequence

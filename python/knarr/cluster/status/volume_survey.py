@@ -1,7 +1,5 @@
 """The data that the volume sections of `knarr status` share, so that one run reads each list only once."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from functools import cached_property
@@ -20,6 +18,7 @@ from knarr.conventions import volume_tasks
 from knarr.conventions.faults import Finding
 from knarr.conventions.volume_reports import unconfirmed_volumes
 from knarr.kits.objects import Object, annotations_of, name_of
+lazy from knarr.diagnosis.volume_faults import find_volume_faults
 
 _METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
 
@@ -49,8 +48,6 @@ class VolumeSurvey:
         }
         if not any(lists.values()) and not any(unconfirmed_volumes("", annotations_of(each)) for each in self.nodes):
             return []
-        from knarr.diagnosis.volume_faults import find_volume_faults  # `knarr status` starts faster without this import
-
         lists[NODES] = self.nodes
         found = send_to_master(
             self._config, lambda http: find_volume_faults(http, lists, time.time()), seconds=SECONDS_MAX

@@ -4,8 +4,6 @@ The file has a message and a hint for each role that cannot start, or for `up` a
 starts. Nothing here raises OSError: a full disk must not hide the failure that is being reported.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,13 +4,12 @@ A server that can hand over writes its pid to a file. The supervisor signals it,
 Meanwhile the server appends lines about its progress, which `knarr down` shows.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+lazy import threading
 
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process
@@ -42,8 +41,6 @@ def showing_progress(marker: Path, say: Callable[[str], None]) -> Iterator[None]
 
     The marker file is kept open, so its lines can be read even after it is deleted.
     """
-    import threading
-
     try:
         file = marker.open("rb")
     except OSError:  # No server runs.

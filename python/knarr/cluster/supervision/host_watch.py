@@ -3,8 +3,6 @@
 The supervisor polls every few seconds. While nothing changes, a poll costs one bind(2) and two clock reads.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import time
 

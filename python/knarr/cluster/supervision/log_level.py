@@ -3,8 +3,6 @@
 The file overrides the setting `log-level` until the host starts again, so a role that restarts keeps the level.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

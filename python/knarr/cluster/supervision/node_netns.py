@@ -6,8 +6,6 @@ The agent writes the namespace's inode number into the data directory, then mark
 because the kernel reuses the numbers of deleted namespaces.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Iterator
@@ -21,6 +19,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.kits.system import netns
 from knarr.kits.system.presence import exists
 from knarr.network import claim
+lazy from knarr.network.remove import remove_network
 
 
 def check_available(config: Config) -> None:
@@ -100,7 +99,5 @@ def holds_cluster(directory: str) -> bool:
 
 def remove_orphaned_network() -> None:
     """Remove a deleted node's network from the namespace of the current thread."""
-    from knarr.network.remove import remove_network
-
     remove_leftovers()
     remove_network()

@@ -4,8 +4,6 @@ Each check rewrites it. Other processes of the host read it through /proc. No di
 nothing, and a full or read-only data directory changes nothing.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from contextlib import suppress

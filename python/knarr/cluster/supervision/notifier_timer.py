@@ -4,8 +4,6 @@ Each check is a process of its own, so the supervisor loads none of the notifier
 notifier's state as its standard input, and prints the seconds until the next check.
 """
 
-from __future__ import annotations
-
 import logging
 import subprocess
 import sys

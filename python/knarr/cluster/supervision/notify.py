@@ -8,18 +8,13 @@ Roles that need the server are started together with it, so that they load their
 KNARR_HELD set, and continue when the supervisor closes their standard input.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal
 from knarr.kits.build_stamp import BUILD
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import StartReport
+lazy from knarr.cluster.documents import StartReport
 
 FD_VARIABLE = "KNARR_NOTIFY_FD"
 HELD_VARIABLE = "KNARR_HELD"

@@ -1,23 +1,18 @@
 """Finds the processes of a data directory, through the supervisor's state file or their command lines."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os
 import sys
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import notify
 from knarr.kits.system.paths import socket_dir
 from knarr.kits.system.process import Process, find_by_arguments, is_in_container
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import SupervisorState
+lazy from knarr.cluster.documents import SupervisorState
 
 ROLES = ("server", "controllers", "agent")
 STOP_SECONDS_MAX = {"server": 20.0, "controllers": 10.0, "agent": 20.0}

@@ -1,7 +1,5 @@
 """Tells the cluster that this host stops on purpose; see conventions/planned_stops.py."""
 
-from __future__ import annotations
-
 import logging
 import time
 from functools import partial
@@ -10,6 +8,10 @@ from typing import Final
 from knarr.cluster.child import run_in_child
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
+lazy from knarr.client.resources import NODES
+lazy from knarr.cluster.api.admin_client import send_to_master, translate_api_errors
+lazy from knarr.conventions.planned_stops import STOPPED_AT
+lazy from knarr.kits.text.timestamps import format_time
 
 _SECONDS_MAX: Final = 1.0  # the timeout for each master
 log = logging.getLogger(__name__)
@@ -29,11 +31,6 @@ def announce(config: Config) -> None:
 
 def _annotate_node(config: Config) -> None:
     """Write the annotation with the node's credentials, so that the history shows no edit by an administrator."""
-    from knarr.client.resources import NODES  # Only the child needs a client.
-    from knarr.cluster.api.admin_client import send_to_master, translate_api_errors
-    from knarr.conventions.planned_stops import STOPPED_AT
-    from knarr.kits.text.timestamps import format_time
-
     patch = {"metadata": {"annotations": {STOPPED_AT: format_time(time.time())}}}
     with translate_api_errors("cannot annotate the Node"):
         send_to_master(

@@ -18,8 +18,6 @@ executes the installed program instead. An upgrade may have replaced that progra
 Pods survive the roles. The exception is a shutdown of the machine, when the agent is first told to stop its pods.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -30,7 +28,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from knarr.cluster.child import run_in_child
 from knarr.cluster.config import Config, write_private
@@ -56,10 +54,10 @@ from knarr.kits.system.presence import exists
 from knarr.kits.system.process import Process
 from knarr.kits.system.relaunch import ForkedChild, fork_command, is_single_threaded
 from knarr.kits.ticks import until_tick
-
-if TYPE_CHECKING:
-    from knarr.cluster.documents import RoleEntry, StartReport, SupervisorState
-    from knarr.cluster.supervision.notifier_timer import NotifierTimer
+lazy from knarr.cluster.api import majority
+lazy from knarr.cluster.documents import RoleEntry, StartReport, SupervisorState
+lazy from knarr.cluster.supervision import notifier_timer
+lazy from knarr.cluster.supervision.notifier_timer import NotifierTimer
 
 STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
 SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
@@ -133,8 +131,6 @@ class Supervisor:
             if unit is not None and self.config.real:
                 self.protect_containers(unit)
             if self.config.notifies:
-                from knarr.cluster.supervision import notifier_timer
-
                 self.notifier = notifier_timer.NotifierTimer(self.config.data_dir)
             self.start_in_order(fork)
             while not self.stopping:
@@ -152,8 +148,6 @@ class Supervisor:
         """
 
         def check() -> None:
-            from knarr.cluster.api import majority
-
             if warning := majority.stop_warning(self.config):
                 log.warning("stopping takes away the majority", extra={"reason": warning})
 

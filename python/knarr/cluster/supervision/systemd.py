@@ -3,8 +3,6 @@
 On a host without systemd, there is no unit and never a shutdown.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -3,8 +3,6 @@
 Packages install knarr.service as it is. For other installations, its program and data directory are replaced.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

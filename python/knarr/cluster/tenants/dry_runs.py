@@ -1,7 +1,5 @@
 """Uses dry runs to learn whether the server enforces a tenant's guards, and which existing objects violate them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds who else has the host names that a tenant asks for. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from knarr.cluster.tenants.settings import granted_hosts

@@ -1,7 +1,5 @@
 """Sets up a tenant's namespace: applies the guards, checks them, and only then grants access. Safe to repeat."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Each tenant has its own copy of every object, so deleting one tenant's manifests does not affect another tenant.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Finds the bindings with which a tenant could remove its guards, or act outside its namespace. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

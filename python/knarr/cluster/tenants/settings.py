@@ -1,7 +1,5 @@
 """The options of `knarr tenant`. They are kept in annotations of the Namespace, which the tenant cannot write."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

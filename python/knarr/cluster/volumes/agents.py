@@ -1,12 +1,10 @@
 """Runs jobs on a node's agent, and opens the channels that a job asks for. Protocol: agent/volume_jobs/job.py."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import Final, NamedTuple, cast
 
 from knarr.apiserver.usage import agent_address
 from knarr.client.protocol import Object
@@ -14,9 +12,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.tls import client_context
 from knarr.kits.objects import name_of
-
-if TYPE_CHECKING:
-    from knarr.agent.volume_jobs import messages
+lazy from knarr.agent.volume_jobs import messages
 
 # A job sends a line every five seconds. After this much silence, the job is started again.
 SILENCE_SECONDS_MAX: Final = 120.0

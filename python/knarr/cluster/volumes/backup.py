@@ -1,14 +1,12 @@
 """The task `backup`: backs up claims, checks their repositories, and applies the retention."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.agent import claim_metadata
 from knarr.client.protocol import Object
@@ -29,10 +27,8 @@ from knarr.conventions.volume_backups import BackupResult
 from knarr.kits import restic
 from knarr.kits.objects import is_ready, name_of
 from knarr.kits.text.timestamps import format_micro_time, format_time, seconds_or_zero
-
-if TYPE_CHECKING:
-    from knarr.agent.volume_jobs.messages import BackupOutcome, BackupRequest, BackupVolume
-    from knarr.cluster.volumes.documents import Tag
+lazy from knarr.agent.volume_jobs.messages import BackupOutcome, BackupRequest, BackupVolume
+lazy from knarr.cluster.volumes.documents import Tag
 
 DESCRIPTIONS = {
     "unchanged": "nothing changed while it was read",

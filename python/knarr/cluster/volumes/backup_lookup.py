@@ -5,8 +5,6 @@ the source of its data, and keeps it until the lookup succeeds. The scheduler re
 `list-backups` with the option `lookup`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Points claims and PersistentVolumes at a restored or moved directory. Every step can be repeated."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import asdict, replace

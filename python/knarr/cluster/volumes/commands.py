@@ -1,10 +1,8 @@
 """The commands of `knarr volume`. They are clients of the API, and raise Refusal and ApiError."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Client
@@ -19,9 +17,7 @@ from knarr.conventions import volume_tasks
 from knarr.kits.objects import annotations_of, name_of
 from knarr.kits.text.byte_sizes import format_bytes
 from knarr.kits.text.printing import echo
-
-if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import BackupRow, BinItem, Listing, Options
+lazy from knarr.cluster.volumes.documents import BackupRow, BinItem, Listing, Options
 
 OLD_MASTER: Final = (
     "a master of an older release ran this. It checks neither what the bin loses, nor whether other claims belong to"

@@ -1,7 +1,5 @@
 """What an operation works with: the API, the agents, and the record of its task."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

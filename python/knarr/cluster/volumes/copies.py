@@ -1,14 +1,12 @@
 """Builds a copy of a volume in the bin of the destination node, either from a backup or from another node."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import objects
@@ -21,9 +19,7 @@ from knarr.cluster.volumes.target import open_target
 from knarr.conventions.bin_space import Amount
 from knarr.conventions.volume_backups import BackupResult
 from knarr.kits.objects import name_of
-
-if TYPE_CHECKING:
-    from knarr.agent.volume_jobs import messages
+lazy from knarr.agent.volume_jobs import messages
 
 RENEWAL_SECONDS: Final = 15.0
 SENDER_SECONDS_MAX: Final = 5.0  # How long a failed copy waits to learn whether the sender caused the failure.

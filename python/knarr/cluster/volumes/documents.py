@@ -1,7 +1,5 @@
 """The JSON that tasks store and that `knarr volume list -o json` prints. Only the type checker imports this module."""
 
-from __future__ import annotations
-
 from typing import Any, Literal, NotRequired, TypedDict
 
 from knarr.agent.volume_jobs import messages

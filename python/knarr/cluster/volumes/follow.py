@@ -1,7 +1,5 @@
 """Starts a command's task, unless an equal task is already running. Shows the task's progress until it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

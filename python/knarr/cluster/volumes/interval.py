@@ -1,7 +1,5 @@
 """A claim's own interval of backups. Everything here is pure."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Joins what is on the nodes' disks with what the API says: volumes, the bin, and directories without a claim."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterable
@@ -16,9 +14,9 @@ from knarr.cluster.volumes import objects
 from knarr.conventions.volume_backups import is_local_path
 from knarr.conventions.volume_reports import LIST_ANNOTATION
 from knarr.kits.objects import annotations_of, is_ready, name_of
+lazy from knarr.agent.volume_jobs.messages import Directory, Disks
 
 if TYPE_CHECKING:
-    from knarr.agent.volume_jobs.messages import Directory, Disks
     from knarr.cluster.volumes.documents import BinItem, Item
 
 NODE_MARKS: Final = (LIST_ANNOTATION, "knarr.dev/bin-entries")

@@ -1,10 +1,8 @@
 """What `knarr volume list` prints."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from knarr.client.protocol import Object
 from knarr.cluster.volumes import objects
@@ -20,19 +18,17 @@ from knarr.kits.objects import name_of
 from knarr.kits.text.byte_sizes import format_bytes
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
-
-if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import (
-        BackupRow,
-        BinItem,
-        DirectoryRow,
-        EntryRow,
-        Item,
-        Listing,
-        NewestBackup,
-        TaskRow,
-        VolumeRow,
-    )
+lazy from knarr.cluster.volumes.documents import (
+    BackupRow,
+    BinItem,
+    DirectoryRow,
+    EntryRow,
+    Item,
+    Listing,
+    NewestBackup,
+    TaskRow,
+    VolumeRow,
+)
 
 
 def describe(inventory: Inventory, config_maps: list[Object], is_wanted: Callable[[str], bool]) -> Listing:

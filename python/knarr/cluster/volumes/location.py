@@ -1,7 +1,5 @@
 """Finds the machine that holds the volume backups, and warns about volumes that are on that same machine."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re

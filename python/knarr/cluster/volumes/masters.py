@@ -7,12 +7,10 @@ bin.
 Two masters may both act for a moment. That is safe, because a task has one runner at a time.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
 
 from knarr.client.errors import AlreadyExists, NotFound
 from knarr.client.protocol import Client, Object
@@ -26,9 +24,7 @@ from knarr.cluster.volumes.location import holder_of, same_host_findings
 from knarr.conventions.faults import Finding
 from knarr.kits.objects import name_of
 from knarr.kits.text.wording import command
-
-if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import MasterEntry
+lazy from knarr.cluster.volumes.documents import MasterEntry
 
 CONFIG_MAP: Final = "knarr-volume-backups"
 # The leadership route responds at once if the client sends a term other than the server's. No server has this

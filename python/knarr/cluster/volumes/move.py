@@ -7,11 +7,8 @@
 Options: `node`, `accept`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from knarr.client.errors import ApiError
 from knarr.client.resources import NODES
@@ -23,10 +20,8 @@ from knarr.cluster.volumes.inventory import read_node, require_no_twin
 from knarr.cluster.volumes.plans import MovePlan
 from knarr.conventions.bin_space import Amount
 from knarr.kits.objects import is_ready, is_terminating, name_of
-
-if TYPE_CHECKING:
-    from knarr.agent.volume_jobs.messages import InstallRequest, Measurement, RetireRequest
-    from knarr.cluster.volumes.documents import SavedLineage
+lazy from knarr.agent.volume_jobs.messages import InstallRequest, Measurement, RetireRequest
+lazy from knarr.cluster.volumes.documents import SavedLineage
 
 
 class Move:

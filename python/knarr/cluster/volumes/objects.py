@@ -1,7 +1,5 @@
 """Reads claims, their local volumes, their pods and their nodes from the API."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import PurePosixPath
 from typing import Final

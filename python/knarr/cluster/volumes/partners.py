@@ -8,8 +8,6 @@ other data on a node      the data of its pods' other claims, if the same pod us
                           same bin at the same time. The node has recorded that pod, so the pod need not exist any more
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -14,8 +14,6 @@ Two files in the target tell where the password is:
 Everything here blocks, and raises Refusal.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """`knarr volume password`, on a master that makes the backups. Everything here blocks, and raises Refusal."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

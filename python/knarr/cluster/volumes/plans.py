@@ -4,8 +4,6 @@ A plan is stored as one flat JSON object, which masters of other releases also r
 is left out, so neither the name nor the default of a field may ever change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Any, Final, Self

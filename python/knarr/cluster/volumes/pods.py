@@ -1,7 +1,5 @@
 """Stops the pods that use given volumes, and keeps the replacement pods from starting."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -1,13 +1,7 @@
 """A task cannot talk to its user. So it ends with a question, and the command starts a new task with the answer."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from knarr.cluster.refusal import Refusal
-
-if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import Answer
+lazy from knarr.cluster.volumes.documents import Answer
 
 
 class Question(Refusal):

@@ -1,7 +1,5 @@
 """The restic repository of one claim, as the master uses it: create it, list, check and thin out its snapshots."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

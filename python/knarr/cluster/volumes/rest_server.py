@@ -6,8 +6,6 @@ locks. The node's snapshots stay in memory until `commit`, so its uploads do not
 Source: restic's documentation, "REST Backend" and "Repository Layout".
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -10,13 +10,10 @@ Options: `of` (the claim whose data it is), `from`, `node`, `stop_pods`, `only`,
 `lost_host`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from knarr.client.errors import ApiError
 from knarr.client.resources import NODES
@@ -33,9 +30,7 @@ from knarr.conventions.bin_space import Amount
 from knarr.conventions.volume_backups import RESULT_ANNOTATION, BackupResult
 from knarr.kits.objects import is_ready, name_of
 from knarr.kits.text.timestamps import format_time
-
-if TYPE_CHECKING:
-    from knarr.agent.volume_jobs.messages import InstallRequest, RetireRequest
+lazy from knarr.agent.volume_jobs.messages import InstallRequest, RetireRequest
 
 
 class Restore:

@@ -1,7 +1,5 @@
 """Plans a restore: chooses its sources and its node. All checks that can run before the copy run here."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Annotates PersistentVolumes with their backup results. conventions/volume_backups.py reads the annotations."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from contextlib import suppress

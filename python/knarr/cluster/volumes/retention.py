@@ -5,8 +5,6 @@ N half days and N periods of the schedule. Periods without a backup are not coun
 So a pause in the backups, or a clock that jumps ahead, does not make extra backups expire.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 

@@ -8,8 +8,6 @@ The option `accept` lists what the user gives up: an id for each bin entry, and 
 The bin would keep replaced data for an hour even on a full disk, where no pod could start. So the task deletes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
@@ -23,9 +21,10 @@ from knarr.conventions import bin_space
 from knarr.conventions.bin_space import Amount, Disk
 from knarr.kits.text.byte_sizes import format_bytes
 from knarr.kits.text.timestamps import format_time
+lazy from knarr.agent.volume_jobs.messages import Directory, Disks
 
 if TYPE_CHECKING:
-    from knarr.agent.volume_jobs.messages import Directory, Disks, Entry
+    from knarr.agent.volume_jobs.messages import Entry
 
 MARGIN_FRACTION: Final = 0.02  # A copy can be a little larger than its original.
 

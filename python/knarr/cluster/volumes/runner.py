@@ -4,8 +4,6 @@ The process keeps restic's traffic and the library for S3 out of the controllers
 another one, which continues from the task's plan.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """When each volume's next backup is due. Everything here is pure."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Updates the backup schedule's annotations on each local volume, and creates a task for each backup that is due."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os
@@ -10,7 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.client.errors import NotFound
 from knarr.client.events import Event, Recorder
@@ -40,9 +38,7 @@ from knarr.conventions.volume_backups import (
 from knarr.kits.objects import annotations_of, is_ready, name_of
 from knarr.kits.restic import remove_other_caches
 from knarr.kits.system.paths import read_if_present, short_id
-
-if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import Options
+lazy from knarr.cluster.volumes.documents import Options
 
 # How often to check that the backups still exist. It is a little less than the service's period, so every round checks.
 PRESENCE_SECONDS: Final = 50.0

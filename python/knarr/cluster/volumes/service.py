@@ -3,8 +3,6 @@
 It is part of the controllers' process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,9 +1,7 @@
 """The short tasks: `list-backups`, `purge` and `discard`."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.client.resources import NODES
 from knarr.cluster.refusal import Refusal
@@ -14,9 +12,7 @@ from knarr.cluster.volumes.masters import unreachable_backups
 from knarr.cluster.volumes.plans import DiscardPlan, RestorePlan
 from knarr.cluster.volumes.target import open_target
 from knarr.kits.objects import name_of
-
-if TYPE_CHECKING:
-    from knarr.agent.volume_jobs.messages import RetireRequest
+lazy from knarr.agent.volume_jobs.messages import RetireRequest
 
 LISTED_BACKUPS_MAX: Final = 2000  # The result must fit into a ConfigMap.
 

@@ -1,7 +1,5 @@
 """Chooses the source of a restore, and tells the user which sources were skipped."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Finds the sources that a claim can be restored from (backups, bin entries and directories), and chooses one."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 import time
@@ -17,9 +15,10 @@ from knarr.cluster.volumes.target import open_target
 from knarr.kits import restic
 from knarr.kits.text.byte_sizes import format_bytes
 from knarr.kits.text.timestamps import format_time
+lazy from knarr.cluster.volumes.documents import BinItem, ClaimDetail, Item, SavedSource
 
 if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import BinItem, ClaimDetail, Item, SavedSource, SourceDetail
+    from knarr.cluster.volumes.documents import SourceDetail
 
 CLAIM_DETAILS: Final[tuple[ClaimDetail, ...]] = ("size", "storage_class", "access_modes", "policy")
 ID_CHARACTERS_MIN: Final = 8

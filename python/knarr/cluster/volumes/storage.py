@@ -3,8 +3,6 @@
 Every method blocks. It raises FileNotFoundError for a missing key, and Refusal for any other failure.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Chooses the backups for the claims of a lost host, and checks that they can be read. It changes nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

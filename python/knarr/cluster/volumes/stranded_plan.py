@@ -5,8 +5,6 @@ pod never sees a half-restored group of claims. If the command is repeated, the 
 already restored claim is left alone, and the rest of its group is restored to the same node and point in time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Collection, Sequence

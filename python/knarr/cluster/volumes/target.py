@@ -9,8 +9,6 @@ These files cannot collide with a namespace's directory, because no namespace ha
 blocks, and raises Refusal.
 """
 
-from __future__ import annotations
-
 import secrets
 import shlex
 from contextlib import suppress

@@ -7,8 +7,6 @@ cancel     present if a user has cancelled it, or has given up a restore that fa
 seen       present once a command has shown that a restore failed
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Literal, cast

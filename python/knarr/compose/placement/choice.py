@@ -1,7 +1,5 @@
 """Chooses the node of a group: where its data is, or else where its services fit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
@@ -14,6 +12,7 @@ from knarr.conventions.pod_claims import claim_names
 from knarr.conventions.volume_backups import PROVISIONED_BY
 from knarr.kits.objects import Object, annotations_of, at, is_ready, labels_of, namespace_of
 from knarr.kits.text.wording import command, format_names
+lazy from knarr.scheduler import Snapshot
 
 _VOLUMES_DIRECTORY: Final = "knarr.dev/volumes"  # Only a Node with this annotation can have local volumes.
 _CONSTRAINT_WAY: Final = (
@@ -205,8 +204,6 @@ class Chooser:
 
     def _best_fitting_host(self, group: Group, tiers: Sequence[Sequence[str]]) -> str:
         """The scheduler's node for the whole group, from the first tier of nodes that has room. Raises Refusal."""
-        from knarr.scheduler import Snapshot
-
         survey = self._survey
         replaced = [member for each in (group, *(each for each, _ in self._placed)) for member in each.members]
         others = [pod for pod in survey.pods if not any(self._is_pod_of(each, pod) for each in replaced)]

@@ -4,8 +4,6 @@ As in SwarmKit, all constraints must hold, `!=` holds for a node without the lab
 case-sensitive.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final

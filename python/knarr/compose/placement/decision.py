@@ -1,7 +1,5 @@
 """Decides where each service of a project runs, and writes that into its objects."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """What each service needs from its node, and which services must share a node. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Reads what the placement depends on: nodes, volumes, and the project's workloads."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cached_property
 from typing import Final

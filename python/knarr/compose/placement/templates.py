@@ -1,7 +1,5 @@
 """The fields of a pod that keep it on its group's node. Pure."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -8,8 +8,6 @@ Arguments are the fields of the request, and the result is the response as it is
 raises knarr.containerd.Error.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Any
 

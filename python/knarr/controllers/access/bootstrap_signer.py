@@ -5,8 +5,6 @@ With the settings `root_ca` and `server_url`, the ConfigMap is created for the f
 kept current. Source: kubernetes `pkg/controller/bootstrap/bootstrapsigner.go`.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 from datetime import datetime

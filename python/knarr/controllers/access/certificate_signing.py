@@ -9,8 +9,6 @@ Requests for other signers are ignored. Only a kubelet's client certificate can 
 signed. Source: kubernetes `pkg/controller/certificates/{signer,cleaner}`.
 """
 
-from __future__ import annotations
-
 import base64
 from datetime import datetime, timedelta
 from typing import Annotated, Any, Final
@@ -24,6 +22,7 @@ from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.objects import condition_status, find_condition
 from knarr.kits.text.timestamps import format_time, time_or_none
+lazy from knarr.controllers.access._certificates import approval, signers
 
 _SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
 _DECIDED_TTL: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
@@ -49,8 +48,6 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if left is not None and left <= 0:
         return Plan([Write("delete", *where, uid=csr.uid, revision=csr.revision, missing_ok=True)])
     if csr.spec["signerName"] == KUBELET_CLIENT and not csr.conditions and not csr.certificate:
-        from knarr.controllers.access._certificates import approval
-
         plan.requeue_after = _REVIEW_SECONDS
         if approved := approval.approved_condition(views, csr.spec):
             decided = {"status": {"conditions": [approved | _condition_timestamps(now)]}}
@@ -70,8 +67,6 @@ def _awaits_signature(csr: Request) -> bool:
 
 def _sign(csr: Request, authority: str, signing_key: str, now: datetime) -> Object:
     """Sign a request, and return its new status: the certificate, or a Failed condition."""
-    from knarr.controllers.access._certificates import signers
-
     try:
         return {
             "certificate": base64.b64encode(signers.issue_certificate(csr.spec, authority, signing_key, now)).decode()
@@ -95,8 +90,6 @@ def _seconds_until_deletion(csr: Request, now: datetime) -> float | None:
         elif each.get("type") == "Approved":
             periods.append((time_or_none(each.get("lastUpdateTime")), _PENDING_TTL))
         if issued:
-            from knarr.controllers.access._certificates import signers
-
             periods.append((signers.certificate_expiry(issued), timedelta()))
     return min(((start - now + kept).total_seconds() for start, kept in periods if start is not None), default=None)
 

@@ -3,8 +3,6 @@
 Source: kubernetes `pkg/controller/clusterroleaggregation/clusterroleaggregation_controller.go`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Any
 

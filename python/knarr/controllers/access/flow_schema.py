@@ -4,8 +4,6 @@ whose level is missing.
 Source: kubernetes `apiserver/pkg/util/flowcontrol/apf_controller.go`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Any
 

@@ -3,8 +3,6 @@
 Source: kubernetes `pkg/controller/certificates/cleaner/pcrcleaner.go`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Final
 

@@ -4,8 +4,6 @@ Without the setting `root_ca` it writes nothing. Source: kubernetes
 `pkg/controller/certificates/rootcacertpublisher/publisher.go`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Final
 

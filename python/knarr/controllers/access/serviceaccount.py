@@ -1,8 +1,6 @@
 """Creates the ServiceAccount `default` in every namespace. Source: kubernetes
 `pkg/controller/serviceaccount/serviceaccounts_controller.go`."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated
 

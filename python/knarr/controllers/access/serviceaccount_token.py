@@ -5,8 +5,6 @@ The token does not expire, but it is rejected once the Secret is deleted. The to
 key is in the setting `old_token_keys`. Source: kubernetes `pkg/controller/serviceaccount/tokens_controller.go`.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from datetime import datetime

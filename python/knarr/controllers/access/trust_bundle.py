@@ -4,8 +4,6 @@ The bundle's name ends with a hash of its content, so pods select it by its sign
 controller writes nothing. Source: kubernetes `pkg/controller/certificates/clustertrustbundlepublisher`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from datetime import datetime
 from typing import Annotated, Final

@@ -20,8 +20,6 @@ it is being deleted and has one of the finalizers above; or it is gone and has d
 (rust/knarr-view/src/ownership.rs). Source: kubernetes `pkg/controller/garbagecollector/garbagecollector.go`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 

@@ -6,8 +6,6 @@ without a view (events) are deleted as collections at the end. Source: kubernete
 `pkg/controller/namespace/deletion/*.go`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from datetime import datetime
 from typing import Annotated, Any, Final

@@ -1,7 +1,5 @@
 """The rows of pods and claims that these controllers share."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from knarr.client.protocol import Object

@@ -1,7 +1,5 @@
 """The condition EvictionInProgress of a DeviceTaintRule, with Kubernetes' reasons and messages."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from datetime import datetime
 from typing import Final

@@ -1,7 +1,5 @@
 """The NoExecute taints of allocated devices, and how long the devices' claims tolerate these taints."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, Final
 

@@ -6,8 +6,6 @@ a restart of the controller postpones nothing.
 Source: kubernetes `pkg/controller/devicetainteviction`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -10,8 +10,6 @@ Every write names the claim's revision, and the server confirms that a pod is go
 Source: kubernetes `pkg/controller/resourceclaim`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Final
 

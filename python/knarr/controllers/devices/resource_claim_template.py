@@ -6,8 +6,6 @@ creation was lost and no view has the claim yet.
 Source: kubernetes `pkg/controller/resourceclaim`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 from collections.abc import Iterator

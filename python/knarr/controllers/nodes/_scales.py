@@ -4,8 +4,6 @@ The four built-in kinds are read from views. Other controllers, and those missin
 scale subresource.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated, Any, Final, NamedTuple
 

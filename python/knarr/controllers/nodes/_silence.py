@@ -8,8 +8,6 @@ A pause of this process counts as an outage, because the server on the same host
 A `renewTime` that goes backwards counts as a heartbeat too.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -10,8 +10,6 @@ network.
 Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`, handleDisruption.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

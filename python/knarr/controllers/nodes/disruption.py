@@ -13,8 +13,6 @@ Unlike in Kubernetes, Events are recorded only when the status changes. And if s
 of them are kept up to date.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Any, Final
 

@@ -16,8 +16,6 @@ A healthy node that renews its Lease has no timer and is not reconciled. A sweep
 two renewTime values. Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any, Final, NamedTuple
 

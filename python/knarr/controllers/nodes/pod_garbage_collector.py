@@ -6,8 +6,6 @@ taken from the namespaces that have the most finished pods: evicted pods first, 
 Source: kubernetes `pkg/controller/podgc/gc_controller.go`.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Iterator

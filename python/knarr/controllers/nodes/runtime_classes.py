@@ -1,7 +1,5 @@
 """Creates a RuntimeClass for each known runtime that a node has. It never changes or deletes a class."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Final
 

@@ -5,8 +5,6 @@ failure policy would mistake a later failure of the pod for a disruption. Source
 `pkg/controller/disruption/disruption.go`, syncStalePodDisruption.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Final
 

@@ -13,8 +13,6 @@ If the Node of a waiting pod is deleted, the pod is left to the pod garbage coll
 pod's timer running as well.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field, replace
 from datetime import datetime

@@ -3,8 +3,6 @@
 These keys can wait, because nearly all of them need no write. And the masters are busy when the controllers begin to
 act, because a master has just failed."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

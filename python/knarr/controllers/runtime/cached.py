@@ -1,7 +1,5 @@
 """Cheap reads of kinds with many rows, for the built-in controllers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ renewed after four fifths of that time. Deleting an account voids its token, so 
 created again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from dataclasses import replace

@@ -19,8 +19,6 @@ A controller that only needs counts declares the fields by which the view should
         phase: Annotated[str | None, "status.phase"]
 """
 
-from __future__ import annotations
-
 import annotationlib
 from collections import namedtuple
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -51,11 +49,11 @@ from knarr.controllers.runtime.wakes import (
     Wakes,
     core_mapping,
 )
+lazy from knarr._core import View
+lazy from knarr.client.errors import ApiError
+lazy from knarr.client.protocol import Object
 
 if TYPE_CHECKING:
-    from knarr._core import View
-    from knarr.client.errors import ApiError
-    from knarr.client.protocol import Object
     from knarr.controllers.runtime.plan import Plan
 
 
@@ -170,9 +168,7 @@ class _InheritableTuple(type):
 
     def __new__(cls, name: str, bases: tuple[Any, ...], body: dict[str, Any], **options: Any) -> _InheritableTuple:
         annotate = annotationlib.get_annotate_from_class_namespace(body)
-        own = body.get("__annotations__", ())  # only under `from __future__ import annotations`
-        if annotate:
-            own = annotationlib.call_annotate_function(annotate, annotationlib.Format.FORWARDREF)
+        own = annotationlib.call_annotate_function(annotate, annotationlib.Format.FORWARDREF) if annotate else ()
         fields = [*(field for base in bases for field in base._fields), *own]
         return super().__new__(cls, name, (namedtuple(name, fields), *bases), body | {"__slots__": ()}, **options)
 

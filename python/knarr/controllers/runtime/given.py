@@ -1,7 +1,5 @@
 """Views of plain dicts, for tests of a reconcile without a server or a clock."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from typing import Any

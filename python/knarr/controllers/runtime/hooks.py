@@ -1,7 +1,5 @@
 """Hooks that let `knarr.operators` restrict and observe the runtime. The built-in controllers use the defaults."""
 
-from __future__ import annotations
-
 from knarr.client.http import HttpClient, Outcomes
 from knarr.client.kubeconfig import Connection
 from knarr.client.protocol import Resource

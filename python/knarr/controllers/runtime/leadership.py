@@ -5,8 +5,6 @@ This uses long polling: the server responds when something has changed. Writes c
 refused once another master leads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

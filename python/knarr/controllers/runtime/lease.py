@@ -5,8 +5,6 @@ The holder renews the Lease every two seconds. If renewals fail for ten seconds,
 else can take over. These times, and the algorithm, are those of client-go `tools/leaderelection`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

@@ -4,8 +4,6 @@
 it as `CONTROLLER`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -16,6 +14,8 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
+
+lazy import uvloop
 
 from knarr._core import View
 from knarr._released import accepts_legacy_order
@@ -81,12 +81,7 @@ def run_until_outdated(configure: Callable[[], tuple[RunConfig, Coroutine[Any, A
 
 
 def run_in_new_loop(work: Coroutine[Any, Any, None]) -> None:
-    try:
-        import uvloop
-    except ImportError:
-        asyncio.run(work)
-    else:
-        uvloop.run(work)
+    uvloop.run(work)
 
 
 async def serve(config: RunConfig, stop: asyncio.Event | None = None, hooks: Hooks | None = None) -> None:

@@ -3,8 +3,6 @@
 Source of the queues' names and buckets: component-base `metrics/prometheus/workqueue`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

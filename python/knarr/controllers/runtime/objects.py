@@ -1,7 +1,5 @@
 """Small pure functions that several controllers share."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ These are pure values. Each write names the uid and revision of the object that 
 changed since, the server refuses the write with 409, and the key is reconciled again with a newer view.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Literal

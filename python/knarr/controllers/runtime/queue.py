@@ -9,8 +9,6 @@ The shortest delay is client-go's, and the longest is that of Kubernetes' Job co
 or a webhook stops refusing a write, so a workload may stay down for up to the longest delay afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import math

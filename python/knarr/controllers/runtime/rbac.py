@@ -7,14 +7,13 @@ The process reads through shared informers with its own permissions, so the role
 watch.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any
 
 from knarr.controllers.runtime.declare import Controller, Writes
 from knarr.kits.objects import Object
+lazy from knarr.controllers import load
 
 EVENTS_RULE: dict[str, list[str]] = {
     "apiGroups": ["", "events.k8s.io"],
@@ -71,6 +70,4 @@ def resource_rules(writes: Iterable[Writes]) -> list[dict[str, list[str]]]:
 
 def roles_json() -> str:
     """The contents of roles.json: the roles of all controllers."""
-    from knarr.controllers import load
-
     return json.dumps({"apiVersion": "v1", "kind": "List", "items": roles(load())}, indent=1) + "\n"

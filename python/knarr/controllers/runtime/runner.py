@@ -4,8 +4,6 @@ executes the plan. It processes the key again only when the views have seen the 
 A key that fails is retried with a back-off, and its object gets a Warning Event. The other keys are not affected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

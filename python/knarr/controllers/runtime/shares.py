@@ -1,7 +1,5 @@
 """Each namespace's share of the controllers: their CPU time, and their concurrent writes."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from contextlib import nullcontext

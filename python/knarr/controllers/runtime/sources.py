@@ -4,8 +4,6 @@ resources.
 A source passes the keys of changed objects to its readers. It also wakes callers that wait to see their own write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,8 +1,6 @@
 """Converts the writes of a plan to requests. The core gets all requests of a plan in one call
 (rust/knarr-client/src/plan.rs)."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import quote
 

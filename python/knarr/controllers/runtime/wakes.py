@@ -6,8 +6,6 @@ Keys are `namespace/name`, or `/name` for cluster-scoped objects. The core evalu
 (rust/knarr-view/src/view/subscription.rs). Only the keys reach Python, each once, however many changes led to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any

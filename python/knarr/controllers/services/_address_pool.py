@@ -5,8 +5,6 @@ If a Service's address is removed from the pool, the status remembers the addres
 misconfigured pool is corrected. Each address family is allocated separately.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Collection, Mapping
 from contextlib import suppress

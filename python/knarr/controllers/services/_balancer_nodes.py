@@ -1,7 +1,5 @@
 """What the load balancer needs to know about all Nodes. It is computed once for all Services."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from typing import Annotated, NamedTuple

@@ -4,8 +4,6 @@ which ports.
 Source: kubernetes `pkg/controller/util/endpoint/controller_utils.go`, `k8s.io/endpointslice` `utils.go`.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterable

@@ -8,8 +8,6 @@
 MetalLB, for example, keeps removing all addresses while it has no pool or its pool is full.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime
 from typing import Annotated, Final

@@ -4,8 +4,6 @@ in proportion to the zones' CPUs.
 Source, also of the messages: `k8s.io/endpointslice` `topologycache`.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ knarr's own nodes answer at the Service's address themselves, and ignore these e
 network address of its pod range (knarr.network.dns). Other nodes reach that address just as they reach the node's pods.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from ipaddress import ip_network
 from typing import Annotated, Any, Final

@@ -9,8 +9,6 @@ with kube-controller-manager's --endpointslice-updates-batch-period). The first 
 are written together, after a delay that grows with the number of nodes.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from typing import Annotated, Any, Final

@@ -7,8 +7,6 @@ leader election are ignored too.
 Source: kubernetes `pkg/controller/endpointslicemirroring`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from datetime import datetime

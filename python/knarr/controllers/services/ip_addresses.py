@@ -4,8 +4,6 @@ The objects are only informative: the API server allocates addresses itself when
 (rust/knarr-kinds/src/service/allocation.rs). Source: kubernetes `pkg/registry/core/service/ipallocator/ipallocator.go`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from ipaddress import ip_address
 from typing import Annotated, Any, Final

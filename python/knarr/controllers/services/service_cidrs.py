@@ -3,8 +3,6 @@
 Source: kubernetes `pkg/controller/servicecidrs/servicecidrs_controller.go`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Annotated, Any, Final

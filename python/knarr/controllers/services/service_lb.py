@@ -19,8 +19,6 @@ Services with a loadBalancerClass are ignored. A terminating Service is still ha
 Source for events and for which nodes count: k8s.io/cloud-provider `controllers/service/controller.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from functools import partial

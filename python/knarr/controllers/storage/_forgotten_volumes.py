@@ -8,8 +8,6 @@ conventions/volume_reports.py explains the marks. In a cluster that was never re
 claims that were scheduled to it.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Which volume a claim gets. Source: component-helpers `storage/volume/pv_helpers.go`, FindMatchingVolume."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Set
 from fractions import Fraction
 from functools import cached_property
@@ -18,6 +16,7 @@ from knarr.controllers.storage._rows import (
     volumes_with_claim_ref,
 )
 from knarr.kits.text.quantity import resource_amount
+lazy from knarr.pods import Placement
 
 NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
 
@@ -124,6 +123,4 @@ def _volume_sort_key(volume: Volume) -> tuple[int, Fraction, str]:
 
 
 def _is_accessible_from(volume: Volume, node: Node) -> bool:
-    from knarr.pods import Placement
-
     return Placement(volume.affinity).selects(node.name, node.labels)

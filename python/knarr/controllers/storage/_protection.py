@@ -1,7 +1,5 @@
 """The finalizer by which a protection controller keeps an object that is in use."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from knarr.client.protocol import Resource

@@ -1,7 +1,5 @@
 """What the storage controllers share: the rows of claims, volumes and classes, their annotations, and some writes."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object

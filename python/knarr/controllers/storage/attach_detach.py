@@ -9,8 +9,6 @@ if the Node has changed, so a volume is never detached while it is being mounted
 Source: kubernetes `pkg/controller/volume/attachdetach/reconciler`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime

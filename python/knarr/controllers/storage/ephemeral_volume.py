@@ -1,8 +1,6 @@
 """Creates the claim for a pod's ephemeral volume. The claim is deleted with the pod. Source: kubernetes
 `pkg/controller/volume/ephemeral`."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Any
 

@@ -14,8 +14,6 @@ deleted volume until its folder is removed.
 Source: sig-storage-lib-external-provisioner, `controller/controller.go`.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import datetime
 from typing import Annotated, Any, Final

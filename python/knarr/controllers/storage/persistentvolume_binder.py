@@ -16,8 +16,6 @@ provisioner has the annotation `selected-node`, it gets a free volume on that no
 tenant's claim gets no free volume.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime

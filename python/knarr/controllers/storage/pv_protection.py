@@ -1,8 +1,6 @@
 """A deleted volume is removed only when no claim is bound to it. Source: kubernetes
 `pkg/controller/volume/pvprotection`."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Final
 

@@ -4,8 +4,6 @@ long the claim has been idle. Source: kubernetes `pkg/controller/volume/pvcprote
 The condition Unused is computed from the cached pods, whereas Kubernetes reads a fresh list of pods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from typing import Annotated, Any, Final

@@ -7,8 +7,6 @@ the stored bytes would not change. That makes it cheap to start again, after a r
 Source: kubernetes `pkg/controller/storageversionmigrator`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Annotated, Any, Final

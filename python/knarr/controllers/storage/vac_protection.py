@@ -1,8 +1,6 @@
 """Keeps a deleted VolumeAttributesClass until no claim or volume refers to it. Source: kubernetes
 `pkg/controller/volume/vacprotection`."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Final
 

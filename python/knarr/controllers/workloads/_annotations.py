@@ -1,7 +1,5 @@
 """Reads annotations. They may contain anything, because anybody may write them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 NUMBER_MAX: Final = 2**63 - 1

@@ -1,7 +1,5 @@
 """The delay before a failed pod is replaced. It doubles each time, because a node may reject every replacement."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """What the controllers of all workloads do for the gate of a release. conventions/release_gate.py has the protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, Protocol
 

@@ -10,8 +10,6 @@ The order of deletion differs from that of Kubernetes. The restarts of all init 
 sidecars. Pods that share a node go first even without a Deployment.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ number. Source: kubernetes `pkg/controller/history/controller_history.go`.
 A revision whose labels were edited stays in the history. Unlike in Kubernetes, the labels are not restored.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass

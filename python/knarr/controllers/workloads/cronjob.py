@@ -9,8 +9,6 @@ Unlike in Kubernetes, a Job that is missing from `status.active` is added again.
 midnight, or by half an hour, are not skipped.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

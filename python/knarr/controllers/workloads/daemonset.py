@@ -9,8 +9,6 @@
 Source: kubernetes `pkg/controller/daemon/daemon_controller.go`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from datetime import datetime

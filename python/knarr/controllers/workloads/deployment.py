@@ -10,8 +10,6 @@ is in `_deployment/rollout.py`, the conditions are in `_deployment/status.py`. S
 `pkg/controller/deployment/{deployment_controller,sync,rolling,recreate,progress}.go`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final

@@ -6,8 +6,6 @@ With several metrics the highest recommendation wins. If a metric is unavailable
 Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime

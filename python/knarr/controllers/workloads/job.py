@@ -6,8 +6,6 @@ Source: kubernetes `pkg/controller/job/job_controller.go`. Kubernetes' Job contr
 reach its cache. In knarr, the runner does that waiting.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Final

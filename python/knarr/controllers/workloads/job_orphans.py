@@ -5,8 +5,6 @@ Without this, the pods of a deleted Job would never disappear. Source: kubernete
 `pkg/controller/job/job_controller.go`, handleSingleOrphanPod.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Any, Final
 

@@ -1,7 +1,5 @@
 """ReplicaSet: keeps the requested number of pods running, created from its template. The code is in `_replicas`."""
 
-from __future__ import annotations
-
 from knarr.client.resources import REPLICA_SETS
 from knarr.controllers.workloads._replicas import ReplicaReconciler
 

@@ -3,8 +3,6 @@
 Its ServiceAccount is named `replication-controller`, as in Kubernetes.
 """
 
-from __future__ import annotations
-
 from knarr.client.resources import REPLICATION_CONTROLLERS
 from knarr.controllers.workloads._replicas import ReplicaReconciler
 

@@ -10,8 +10,6 @@ The keys are `namespace/name` for the workloads of that name, `/namespace` for a
 and `/namespace/name` for a change of a record.
 """
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import dataclass
 from datetime import datetime

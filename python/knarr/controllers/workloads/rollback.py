@@ -6,8 +6,6 @@ is then also the last complete one, so a rollback that fails is never rolled bac
 The failure is in the Deployment's status before this controller acts, so whoever watches the rollout sees it.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final
 

@@ -10,8 +10,6 @@ ControllerRevisions, and a label on each pod names its revision. Source: kuberne
 `pkg/controller/statefulset/stateful_set_control.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -1,8 +1,6 @@
 """Deletes finished Jobs after their `ttlSecondsAfterFinished`. Source: kubernetes
 `pkg/controller/ttlafterfinished/ttlafterfinished_controller.go`."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Traces a Service's port or a node's port to its backends."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The input of the table of entrances, with its indexes."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ network/policy/ enforces the same rules, and a test compares the two. Traffic be
 allowed. That traffic says nothing about an entrance, so this module ignores it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The entrances of Ingresses, and of the routes of the Gateway API."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Collects the rows of routes, Services and host ports."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ A random file key encrypts the content in chunks. The header holds a MAC, and a 
 (a public key). The format does not say who wrote a file: anybody who knows a recipient can encrypt to it.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import io

@@ -1,7 +1,5 @@
 """The text form of age's X25519 keys: Bech32 (BIP 173). Settings are validated without loading OpenSSL."""
 
-from __future__ import annotations
-
 from typing import Final
 
 KEY_BYTES: Final = 32

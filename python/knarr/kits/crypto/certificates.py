@@ -4,8 +4,6 @@ Importing this module loads OpenSSL (some 10 MB and 100 ms), so long-lived proce
 sign.
 """
 
-from __future__ import annotations
-
 import datetime
 import hashlib
 import ipaddress

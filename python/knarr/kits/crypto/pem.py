@@ -1,7 +1,5 @@
 """PEM files and the key ids of tokens, for processes that should not load OpenSSL."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

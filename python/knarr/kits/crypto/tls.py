@@ -1,7 +1,5 @@
 """TLS contexts for Python's own connections."""
 
-from __future__ import annotations
-
 import ssl
 
 UntrustedCertificate = ssl.SSLCertVerificationError

@@ -1,7 +1,5 @@
 """Reads what a user names, up to a limit: a file, a pipe or a download. docs/reference/limits.md lists the limits."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

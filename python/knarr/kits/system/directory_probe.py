@@ -11,8 +11,6 @@ I/O. A child process makes the call, because no signal ends the wait, and a wait
 exiting.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

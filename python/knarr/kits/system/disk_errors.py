@@ -3,8 +3,6 @@
 Writes go to the page cache, so a program notices a failing disk only if it syncs. statvfs shows no failure either.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -1,7 +1,5 @@
 """Reads the kernel's messages, as `dmesg` does. Source: Linux's Documentation/ABI/testing/dev-kmsg."""
 
-from __future__ import annotations
-
 import os
 import time
 import weakref

@@ -1,7 +1,5 @@
 """How much slower this host is than usual. The load counts the threads that wait for a CPU or a disk."""
 
-from __future__ import annotations
-
 import os
 
 LOAD_PER_CORE_TOLERATED = 3.0

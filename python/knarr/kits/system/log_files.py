@@ -1,7 +1,5 @@
 """Log files that another process appends to."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Settings of the allocators that keep a process small."""
 
-from __future__ import annotations
-
 import ctypes
 from collections.abc import Iterator
 from contextlib import contextmanager

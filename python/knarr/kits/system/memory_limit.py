@@ -1,7 +1,5 @@
 """How much memory this process can have. Sources: cgroups(7), proc_pid_mountinfo(5), getrlimit(2)."""
 
-from __future__ import annotations
-
 import os
 import re
 import resource

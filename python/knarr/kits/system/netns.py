@@ -5,8 +5,6 @@ number is unique among existing namespaces, but is reused afterwards. So the ide
 by number has to be verified. Source: namespaces(7), proc_pid_mountinfo(5).
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import subprocess

@@ -1,13 +1,12 @@
 """Paths with special rules: unix sockets, whose length is limited, and files that are written atomically."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+lazy import hashlib  # loads OpenSSL
 
 from knarr.kits.system.presence import exists
 
@@ -17,8 +16,6 @@ SOCKET_PATH_BYTES_MAX = 104
 
 def short_id(*parts: str) -> str:
     """A hash of the parts, as ten hexadecimal digits."""
-    import hashlib  # loads OpenSSL, some 4 MB, so do not import it in a long-lived process that needs no digest
-
     return hashlib.sha256("\0".join(parts).encode()).hexdigest()[:10]
 
 

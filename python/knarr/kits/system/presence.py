@@ -5,8 +5,6 @@ or without free descriptors, a caller could then create a new key or an empty st
 Where an error should mean "no", use `os.path`.
 """
 
-from __future__ import annotations
-
 import errno
 import fnmatch
 import os

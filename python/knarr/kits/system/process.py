@@ -8,8 +8,6 @@ that we never signal a process that we did not start. Source: proc(5), pidfd_ope
 asyncio is imported where it is used, because the supervisor has no other need for it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os
@@ -21,6 +19,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Any
+lazy import asyncio
 
 # Portable builds of Python lack os.pidfd_open. These numbers are the same on x86-64 and arm64.
 SYS_PIDFD_SEND_SIGNAL, SYS_PIDFD_OPEN = 424, 434
@@ -106,8 +105,6 @@ class Process:
 
     async def ended(self) -> None:
         """Wait until the process has ended, and reap it if it is our child."""
-        import asyncio
-
         descriptor = self.open()
         if descriptor is not None:
             loop, done = asyncio.get_running_loop(), asyncio.Event()
@@ -125,8 +122,6 @@ class Process:
 
     async def stop(self, grace_seconds: float) -> None:
         """Send SIGTERM, and SIGKILL after the grace period; returns when the process has ended."""
-        import asyncio
-
         self.signal(signal.SIGTERM)
         try:
             async with asyncio.timeout(grace_seconds):

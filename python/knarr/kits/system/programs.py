@@ -1,7 +1,5 @@
 """Runs a long, heavy program from an event loop, so that it never outlives its caller."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

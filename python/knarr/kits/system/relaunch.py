@@ -3,8 +3,6 @@
 Seen from outside, the result is the same as after exec: /proc shows the new command line and environment.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import os

@@ -1,7 +1,5 @@
 """Whether a command can ask its user a question."""
 
-from __future__ import annotations
-
 import os
 import sys
 

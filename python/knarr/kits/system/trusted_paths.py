@@ -5,8 +5,6 @@ But a file is not trusted if anybody could have created it, as in /tmp. The user
 without an account are not trusted either.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import stat

@@ -1,7 +1,5 @@
 """Serves on a Unix socket that was bound using a path from `short_socket_path`."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

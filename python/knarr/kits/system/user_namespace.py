@@ -1,8 +1,6 @@
 """The user namespace of this process. In an unprivileged system container, root has every capability, but the kernel
 honours the capabilities only for resources that the container's user namespace owns."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

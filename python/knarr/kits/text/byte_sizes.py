@@ -1,7 +1,5 @@
 """Formats byte counts as human-readable sizes."""
 
-from __future__ import annotations
-
 
 def format_bytes(count: int) -> str:
     """Format a size with binary units and at most one decimal: `512 B`, `3.4 MiB`, `120 GiB`."""

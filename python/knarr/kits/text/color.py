@@ -1,7 +1,5 @@
 """Colour for text that a person reads on a terminal. NO_COLOR (no-color.org) and `TERM=dumb` turn it off."""
 
-from __future__ import annotations
-
 import os
 from typing import IO, Any, Final, Literal
 

@@ -3,8 +3,6 @@
 Values are those of JSON. An int stands for an int64, and a float for a float64.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Source: apimachinery `pkg/util/duration`.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: distribution/reference `regexp.go`.
 """
 
-from __future__ import annotations
-
 import re
 
 _REFERENCE = re.compile(

@@ -1,7 +1,5 @@
 """Kubernetes quantities as exact numbers: `quantity("1500m") == Fraction(3, 2)`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from fractions import Fraction

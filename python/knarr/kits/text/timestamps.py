@@ -1,7 +1,5 @@
 """Parses and prints RFC 3339 times. Numbers are Unix times, and printed times are in UTC."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from typing import Final

@@ -1,7 +1,5 @@
 """Formats phrases for findings and hints."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sized
 from itertools import islice

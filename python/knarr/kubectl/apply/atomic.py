@@ -1,7 +1,5 @@
 """`knarr apply --atomic`: applies the manifests of the command line as one release. kubectl has no such flag."""
 
-from __future__ import annotations
-
 import copy
 import os
 import sys

@@ -15,8 +15,6 @@ Lists that are merged by a key need directives. With `a` deleted from the list, 
 Sources: apimachinery `strategicpatch/patch.go` and `jsonmergepatch/patch.go`; evanphx/json-patch `merge.go`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple

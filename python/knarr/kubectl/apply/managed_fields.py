@@ -8,8 +8,6 @@ that the annotation survives and users can return to client-side apply.
 Sources: kubectl `pkg/cmd/apply/apply.go`; client-go `util/csaupgrade/upgrade.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ The rules come from the table of Kubernetes' types that knarr's own server uses.
 server's OpenAPI.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Mapping, Sequence

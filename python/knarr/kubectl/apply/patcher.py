@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/apply/patcher.go`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

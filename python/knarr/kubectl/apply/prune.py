@@ -3,8 +3,6 @@
 Source: kubectl `pkg/util/prune/prune.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 

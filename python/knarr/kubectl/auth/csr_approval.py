@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/certificates/certificates.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Final

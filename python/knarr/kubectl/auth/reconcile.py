@@ -2,8 +2,6 @@
 
 Source: component-helpers `auth/rbac/reconciliation`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final

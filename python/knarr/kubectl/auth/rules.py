@@ -1,7 +1,5 @@
 """The rules of roles and the subjects of bindings, as kubectl's flags describe them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

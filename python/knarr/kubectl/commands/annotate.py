@@ -1,7 +1,5 @@
 """kubectl annotate: sets and removes annotations."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

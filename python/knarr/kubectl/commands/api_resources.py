@@ -1,7 +1,5 @@
 """kubectl api-resources"""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.discovery import ServedResource

@@ -1,7 +1,5 @@
 """kubectl attach: connects to the process that runs in a container."""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line

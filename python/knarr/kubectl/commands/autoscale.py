@@ -1,7 +1,5 @@
 """kubectl autoscale: creates a HorizontalPodAutoscaler."""
 
-from __future__ import annotations
-
 import re
 
 from knarr.client.resources import HORIZONTAL_POD_AUTOSCALERS

@@ -1,7 +1,5 @@
 """kubectl completion: scripts that let a shell complete command lines. knarr.kubectl.completion finds candidates."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kubectl.command import Command

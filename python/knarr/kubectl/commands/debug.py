@@ -1,7 +1,5 @@
 """kubectl debug: starts a container with debugging tools that the application's image lacks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

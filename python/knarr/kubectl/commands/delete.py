@@ -1,7 +1,5 @@
 """kubectl delete: deletes objects and waits until they are gone."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
@@ -22,6 +20,7 @@ from knarr.kubectl.resource.delete import (
     wait_for_deletions,
 )
 from knarr.kubectl.session import Place, Session
+lazy from knarr.client.history import Filters, read_latest
 
 _WITH_DATA: Final = ("namespaces", "persistentvolumeclaims", "customresourcedefinitions.apiextensions.k8s.io")
 
@@ -69,8 +68,6 @@ def _point_to_undo(session: Session, deleted: list[Place]) -> None:
     place = next((each for each in deleted if each.served.resource.group_resource in _WITH_DATA), None)
     if place is None:
         return
-    from knarr.client.history import Filters, read_latest
-
     resource = place.served.resource
     filters: Filters = {"group": resource.group, "resource": resource.plural, "name": place.name}
     filters["namespace"] = place.namespace if resource.namespaced else ""

@@ -1,7 +1,5 @@
 """kubectl describe: prints objects in readable form, with their events."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

@@ -6,8 +6,6 @@ which the `diff` program compares.
 Source: kubectl `pkg/cmd/diff/diff.go`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """kubectl drain: moves all pods off nodes, for maintenance."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

@@ -1,7 +1,5 @@
 """kubectl edit: opens objects in an editor, and sends the changes."""
 
-from __future__ import annotations
-
 from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.apply.patcher import two_way_patch
 from knarr.kubectl.command import Command

@@ -1,7 +1,5 @@
 """kubectl events"""
 
-from __future__ import annotations
-
 import sys
 from datetime import datetime
 

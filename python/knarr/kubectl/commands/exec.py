@@ -1,7 +1,5 @@
 """kubectl exec: runs a command in a container."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 from knarr.client.errors import NotFound

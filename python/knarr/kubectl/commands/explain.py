@@ -1,7 +1,5 @@
 """kubectl explain: what a field of a kind is for."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.discovery import ServedResource
@@ -11,6 +9,7 @@ from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.explain.openapi_v3 import Explainer, find_kind_schema
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import Session
+lazy from knarr.kubectl.explain.openapi_v2 import V2Explainer
 
 _OPENAPI_V2_FORMAT: Final = "plaintext-openapiv2"
 
@@ -33,8 +32,6 @@ def _explain(session: Session, line: Line) -> None:
     if flags.api_version:
         group, _, version = flags.api_version.rpartition("/")
     if flags.output == _OPENAPI_V2_FORMAT:
-        from knarr.kubectl.explain.openapi_v2 import V2Explainer
-
         old = V2Explainer(session.get("/openapi/v2"), recursive=flags.recursive, max_depth=flags.max_depth)
         session.say(old.text(group, version, kind, path), end="")
         return

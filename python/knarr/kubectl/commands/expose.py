@@ -1,7 +1,5 @@
 """kubectl expose: creates a service for the pods of an object."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, Final
 

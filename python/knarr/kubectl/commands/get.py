@@ -1,7 +1,5 @@
 """kubectl get: prints objects. Without -o, the server makes the table."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from itertools import groupby
@@ -28,6 +26,9 @@ from knarr.kubectl.resource.builder import (
     with_type_meta,
 )
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
+lazy from knarr.kubectl.printers.custom_columns import custom_columns_printer
+lazy from knarr.kubectl.printers.sorter import sort_objects, sort_rows
+lazy from knarr.kubectl.printers.watch import print_and_watch
 
 _FORMATS: Final = tuple(sorted((*FORMATS, "custom-columns", "custom-columns-file", "wide")))
 _PAGE: Final = 500
@@ -58,8 +59,6 @@ def _get(session: Session, line: Line) -> None:
         raise CommandError("subresource cannot be used when bulk resources are specified")
     show = _select_printer(session)
     if flags.watch or flags.watch_only:
-        from knarr.kubectl.printers.watch import print_and_watch
-
         print_and_watch(session, flags, targets, show)
     elif show is None:
         _print_tables(session, targets)
@@ -77,8 +76,6 @@ def _select_printer(session: Session) -> Printer | None:
     if flags.output in ("", "wide") and not flags.template:
         return None
     if flags.output.startswith("custom-columns"):
-        from knarr.kubectl.printers.custom_columns import custom_columns_printer
-
         return custom_columns_printer(session, flags.output)
     return format_printer(session, flags.output or "go-template", _FORMATS)
 
@@ -106,8 +103,6 @@ def _print_tables(session: Session, targets: Sequence[Place]) -> None:
     found = [(target, as_table(response)) for target, response in responses]
     several = len({target.served for target, _ in found}) > 1
     if flags.sort_by:
-        from knarr.kubectl.printers.sorter import sort_rows
-
         for _, table in found:
             sort_rows(table, flags.sort_by)
     printed = False
@@ -155,8 +150,6 @@ def _print_objects(session: Session, targets: Sequence[Place], show: Printer, *,
         show(items[0])
     elif items or not flags.ignore_not_found:
         if flags.sort_by:
-            from knarr.kubectl.printers.sorter import sort_objects
-
             sort_objects(items, flags.sort_by)
         show({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items})
     raise_all(errors)

@@ -1,7 +1,5 @@
 """kubectl kustomize"""
 
-from __future__ import annotations
-
 import sys
 
 from knarr.kubectl.command import Command

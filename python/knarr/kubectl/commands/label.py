@@ -1,7 +1,5 @@
 """kubectl label: sets and removes labels."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

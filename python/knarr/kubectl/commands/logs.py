@@ -1,13 +1,12 @@
 """kubectl logs: prints what containers have printed."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
+lazy import asyncio
 
 from knarr.client.dead_ends import is_finished_job
 from knarr.client.errors import ApiError, BadRequest, NotFound
@@ -85,8 +84,6 @@ def _logs(session: Session, line: Line) -> None:
     try:
         if not together:
             return _print_sequentially(session, logs)
-        import asyncio
-
         asyncio.run(_print_concurrently(session, logs))
     except KeyboardInterrupt:
         raise Exit(1) from None  # kubectl exits with 1 on Ctrl-C, but only in `logs`
@@ -267,8 +264,6 @@ def _print_sequentially(session: Session, logs: list[LogRequest]) -> None:
 
 
 async def _print_concurrently(session: Session, logs: list[LogRequest]) -> None:
-    import asyncio
-
     async def follow(http: HttpClient, log: LogRequest) -> None:
         printer = _LinePrinter(session, log)
         while True:

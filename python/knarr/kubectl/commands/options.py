@@ -1,7 +1,5 @@
 """kubectl options"""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Line
 from knarr.kubectl.session import GLOBAL, Session

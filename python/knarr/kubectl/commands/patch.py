@@ -1,7 +1,5 @@
 """kubectl patch: changes fields of an object."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr.client.errors import ApiError

@@ -1,7 +1,5 @@
 """kubectl port-forward: makes ports of a pod available on this machine."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

@@ -1,25 +1,21 @@
 """kubectl proxy: gives programs on this machine access to the API server."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
+lazy import asyncio
 
 from knarr.kits.system.presence import is_dir
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import Session
+lazy from knarr.client.tunnel import Tunnel
+lazy from knarr.kubectl.proxy.server import ProxyServer, RequestFilter, compile_patterns, run
 
 _KEEPALIVE_SECONDS = 15.0  # Go's default, which kubectl uses for --keepalive=0
 
 
 def _proxy(session: Session, line: Line) -> None:
-    import asyncio
-
-    from knarr.client.tunnel import Tunnel
-    from knarr.kubectl.proxy.server import ProxyServer, RequestFilter, compile_patterns, run
-
     flags = line.flags
     if flags.unix_socket and flags.is_given("port"):
         raise CommandError("cannot set --unix-socket and --port at the same time")

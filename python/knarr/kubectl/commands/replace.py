@@ -1,7 +1,5 @@
 """kubectl replace: makes objects exactly as they are in files."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from knarr.client.errors import ApiError, NotFound

@@ -1,7 +1,5 @@
 """kubectl run: starts a pod with one container."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Final
@@ -30,6 +28,7 @@ from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager_f
 from knarr.kubectl.session import Object, Session
 from knarr.kubectl.workloads.pods import running_timeout_flag
 from knarr.values import variable
+lazy from knarr.kubectl.remote.attach import run_attached
 
 _PART: Final = r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*"
 _LABEL: Final = "(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])"
@@ -67,8 +66,6 @@ def _run(session: Session, line: Line) -> None:
         for item in [] if attached else created:
             show(item)
     if attached:
-        from knarr.kubectl.remote.attach import run_attached
-
         run_attached(session, created[0], policy, with_service=flags.expose)
 
 

@@ -1,7 +1,5 @@
 """kubectl scale: changes the number of pods."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -1,7 +1,5 @@
 """kubectl taint: keeps pods away from nodes."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """kubectl uncordon."""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.drain.nodes import select_nodes, set_schedulability
 from knarr.kubectl.flags import Line

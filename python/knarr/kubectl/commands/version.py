@@ -1,7 +1,5 @@
 """kubectl version"""
 
-from __future__ import annotations
-
 import json
 import platform
 import sys

@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/wait`.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from typing import Final

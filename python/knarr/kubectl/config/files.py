@@ -6,8 +6,6 @@ from; a new one goes into the first file that exists.
 Source: client-go `tools/clientcmd/config.go` and `loader.go`.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 from collections.abc import Callable, Iterator, Mapping

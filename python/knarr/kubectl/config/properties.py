@@ -4,8 +4,6 @@
 Source: kubectl `pkg/cmd/config/navigation_step_parser.go`.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Mapping

@@ -1,10 +1,10 @@
 """Describes ServiceAccounts, roles, bindings and certificate signing requests."""
 
-from __future__ import annotations
-
 from binascii import a2b_base64
 from collections.abc import Iterator, Sequence
 from typing import Any
+
+lazy from cryptography import x509
 
 from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.describe.registry import describes
@@ -89,8 +89,6 @@ def describe_binding(subject: Subject, text: Text) -> None:
 
 @describes("certificates.k8s.io", "CertificateSigningRequest")
 def describe_signing_request(subject: Subject, text: Text) -> None:
-    from cryptography import x509
-
     spec = subject.spec
     with as_command_error(ValueError, "Error parsing CSR: "):
         request = x509.load_pem_x509_csr(a2b_base64(spec["request"]))

@@ -1,7 +1,5 @@
 """Containers, in pods and in their templates."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import ceil
 from typing import Any, Final

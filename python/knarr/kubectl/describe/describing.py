@@ -1,7 +1,5 @@
 """Finds the function that describes an object, and adds the events."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from knarr.kubectl.describe import access, network, nodes, pods, policies, scaling, settings, storage, workloads

@@ -1,7 +1,5 @@
 """Describes kinds without their own describer, such as custom resources, by listing their fields."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Describes Services, endpoints, Ingresses, IP addresses and NetworkPolicies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from knarr.client.errors import ApiError

@@ -1,7 +1,5 @@
 """Describes Nodes and their allocated resources."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from knarr.client.errors import ApiError, Forbidden

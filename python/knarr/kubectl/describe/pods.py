@@ -1,7 +1,5 @@
 """Describes pods and pod templates."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kits.objects import find_controller

@@ -1,7 +1,5 @@
 """Describes namespaces, quotas, limit ranges, disruption budgets and priority classes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from knarr.client.errors import NotFound

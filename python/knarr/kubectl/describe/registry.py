@@ -1,7 +1,5 @@
 """Maps each kind to its describer. generic.py describes all other kinds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

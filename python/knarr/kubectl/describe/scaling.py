@@ -1,7 +1,5 @@
 """HorizontalPodAutoscaler: its metrics, each with the current value and the target."""
 
-from __future__ import annotations
-
 from knarr.kits.text.gofmt import quoted
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, write_header

@@ -1,7 +1,5 @@
 """Describes ConfigMaps and Secrets."""
 
-from __future__ import annotations
-
 from binascii import a2b_base64
 
 from knarr.kubectl.describe.registry import describes

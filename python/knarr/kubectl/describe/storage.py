@@ -1,7 +1,5 @@
 """PersistentVolumes, claims, and the classes and drivers behind them."""
 
-from __future__ import annotations
-
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, write_header, write_probed_conditions
 from knarr.kubectl.describe.text import Text

@@ -1,7 +1,5 @@
 """The object to describe, and queries for its events and related objects."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Writes indented text with aligned columns: the form of every description."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -3,8 +3,6 @@
 Source: apimachinery `pkg/labels` and `pkg/apis/meta/v1`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final

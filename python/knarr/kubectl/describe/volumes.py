@@ -1,7 +1,5 @@
 """Describes pod volumes and the sources of PersistentVolumes. Most types just list their fields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 

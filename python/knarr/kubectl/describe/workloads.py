@@ -1,7 +1,5 @@
 """Describes Deployment, ReplicaSet, StatefulSet, DaemonSet, Job, CronJob, ReplicationController."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr.client.errors import ApiError

@@ -1,7 +1,5 @@
 """Selects, cordons and uncordons nodes."""
 
-from __future__ import annotations
-
 from knarr.client.drain import cordon
 from knarr.client.errors import ApiError
 from knarr.kubectl.errors import CommandError

@@ -3,8 +3,6 @@
 Source: kubectl `pkg/explain/formatter.go`, `model_printer.go` and `fields_printer.go`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

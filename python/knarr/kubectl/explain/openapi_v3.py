@@ -7,8 +7,6 @@ each function tracks the references that it has already followed.
 Source: kubectl `pkg/explain/v2/templates/plaintext.tmpl`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

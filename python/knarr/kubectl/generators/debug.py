@@ -7,8 +7,6 @@
 A profile says which rights the debugging container gets. Source: kubectl `pkg/cmd/debug`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field

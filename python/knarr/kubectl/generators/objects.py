@@ -2,8 +2,6 @@
 are in the order of Kubernetes' types, and include the empty fields that kubectl prints with `--dry-run=client -o yaml`,
 such as `status: {}`."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Iterable, Mapping

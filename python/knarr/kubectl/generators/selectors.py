@@ -3,8 +3,6 @@
 Source: apimachinery `pkg/labels/selector.go`, and ParseToLabelSelector in `pkg/apis/meta/v1/helpers.go`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from knarr.kubectl.errors import CommandError, as_command_error

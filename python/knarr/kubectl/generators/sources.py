@@ -1,7 +1,5 @@
 """The data of ConfigMaps and Secrets: from files, from the command line, and from files with `KEY=value` lines."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -5,8 +5,6 @@
 Source: Go's text/template, and cli-runtime `pkg/printers/template.go` for `exists` and `base64decode`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The functions of Go's templates: `{{len .items}}`, `{{if eq .kind "Pod"}}`."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import html

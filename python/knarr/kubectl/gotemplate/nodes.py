@@ -3,8 +3,6 @@
 An Operand has a value, and a Node writes text. `dot` is the value that `.` stands for.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

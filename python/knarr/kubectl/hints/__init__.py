@@ -7,8 +7,6 @@ fields, causes.py explains the field errors of the server's validation, and loca
 shows a value that could be a password.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Suggests a fix for each field error (StatusCause) in a failed validation by the server."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

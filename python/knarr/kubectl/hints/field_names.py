@@ -1,7 +1,5 @@
 """Guesses why a field is unknown: it is a Compose key, it is at the wrong nesting level, or it is misspelled."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from difflib import get_close_matches

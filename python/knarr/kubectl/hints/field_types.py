@@ -1,7 +1,5 @@
 """Compares an object of a built-in kind with the fields that its kind has."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final

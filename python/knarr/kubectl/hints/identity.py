@@ -1,7 +1,5 @@
 """Mistakes in what identifies an object: its apiVersion, kind, name and namespace."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from difflib import get_close_matches

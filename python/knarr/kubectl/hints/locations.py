@@ -1,7 +1,5 @@
 """Finds the lines of an object in a file with several documents, Lists, or a stream of JSON."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A mistake in an object."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from knarr.files.documents import FieldPath

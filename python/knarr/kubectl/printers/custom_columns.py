@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/get/customcolumn.go`.
 """
 
-from __future__ import annotations
-
 from knarr.client.jsonpath import JsonPath, PathError, normalize_path
 from knarr.kits.system.bounded_read import FILE_BYTES_MAX
 from knarr.kits.text.gofmt import format_value

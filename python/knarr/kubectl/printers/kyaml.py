@@ -3,8 +3,6 @@
 Source: KEP-5295, and `sigs.k8s.io/yaml/kyaml` for the layout.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

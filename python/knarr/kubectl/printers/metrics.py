@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/top` and `pkg/metricsutil`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

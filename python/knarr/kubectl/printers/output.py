@@ -3,8 +3,6 @@
 Source: cli-runtime `pkg/genericclioptions/print_flags.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from typing import Final
@@ -15,6 +13,8 @@ from knarr.kits.text.printing import echo, escape_line
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.session import Object, Session
+lazy from knarr.kubectl.printers import templates
+lazy from knarr.kubectl.printers.kyaml import kyaml_dump
 
 PRINT: Final = (
     Flag("output", "The output format: json, yaml, kyaml, name, jsonpath=..., go-template=....", short="o"),
@@ -74,8 +74,6 @@ def format_printer(session: Session, output: str, allowed: tuple[str, ...] = FOR
         return lambda item: session.say("".join(f"{escape_line(name_of(each))}\n" for each in items_of(item)), end="")
     if name in ENCODINGS:
         return _encoding_printer(session, name, sort=sort)
-    from knarr.kubectl.printers import templates
-
     template = templates.compile_template(session, name, argument or session.flags.template)
     return lambda item: session.write(template(item))
 
@@ -109,8 +107,6 @@ def encode(item: Object, output: str, *, sort: bool = True) -> str:
         return yaml_dump(item)
     ordered = sort_keys(item) if sort else _kind_first(item)
     if output == "kyaml":
-        from knarr.kubectl.printers.kyaml import kyaml_dump
-
         return kyaml_dump(ordered)
     return json_dumps(ordered, indent=4).decode() + "\n"
 

@@ -4,8 +4,6 @@ kubectl uses Go's sort.Sort, which is pattern-defeating quicksort (Orson Peters,
 and the order of comparisons here are Go's, because each of them decides where equal items go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import cmp_to_key
 from typing import Final

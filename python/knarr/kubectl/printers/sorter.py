@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/get/sorter.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple

@@ -3,22 +3,19 @@
 Source: cli-runtime `pkg/printers/tableprinter.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 
 from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.printers.tabwriter import Table, escape_controls
 from knarr.kubectl.session import Object, Place, Session
+lazy from knarr.kubectl.describe.values import format_age
 
 
 def as_table(response: Object) -> Object:
     """Return a Table response unchanged. For an object or list, build a table with name and age."""
     if "rows" in response or response.get("kind") == "Table":
         return response
-    from knarr.kubectl.describe.values import format_age
-
     items = response["items"] or [] if "items" in response else [response]
     rows = [
         {"cells": [item["metadata"]["name"], format_age(item["metadata"].get("creationTimestamp"))], "object": item}

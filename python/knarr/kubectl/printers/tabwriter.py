@@ -7,8 +7,6 @@ The last cell of a line has no tab after it, so it does not count:
                                  "ccc  d   e"
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

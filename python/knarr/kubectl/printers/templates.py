@@ -3,8 +3,6 @@
 Source: cli-runtime `pkg/genericclioptions/jsonpath_flags.go`, `template_flags.go`, and `pkg/printers`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Final
@@ -13,6 +11,8 @@ from knarr.kits.system.bounded_read import FILE_BYTES_MAX
 from knarr.kits.text.gofmt import format_go_syntax, format_value, quoted
 from knarr.kubectl.errors import CommandError, as_command_error, format_open_error
 from knarr.kubectl.session import Object, Session
+lazy from knarr.client.jsonpath import JsonPath, PathError
+lazy from knarr.kubectl import gotemplate
 
 _FROM_FILE: Final = ("jsonpath-file", "go-template-file", "templatefile")
 
@@ -37,8 +37,6 @@ def compile_template(session: Session, name: str, argument: str) -> Template:
 
 
 def _compile_jsonpath(template: str, title: str, allow_missing: bool, *, as_json: bool) -> Template:
-    from knarr.client.jsonpath import JsonPath, PathError
-
     with as_command_error(PathError, f"error parsing jsonpath {title}, "):
         path = JsonPath(template, allow_missing=allow_missing)
 
@@ -56,15 +54,13 @@ def _compile_jsonpath(template: str, title: str, allow_missing: bool, *, as_json
 
 
 def _compile_go_template(session: Session, template: str, title: str, allow_missing: bool) -> Template:
-    from knarr.kubectl.gotemplate import Template, TemplateError
-
-    with as_command_error(TemplateError, f"error parsing template {title}, template: output:"):
-        compiled = Template(template, allow_missing=allow_missing)
+    with as_command_error(gotemplate.TemplateError, f"error parsing template {title}, template: output:"):
+        compiled = gotemplate.Template(template, allow_missing=allow_missing)
 
     def show(item: Object) -> str:
         try:
             return compiled.text(item)
-        except TemplateError as error:
+        except gotemplate.TemplateError as error:
             message = f"template: output:{error}"
             data = json.dumps(item, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
             session.say(

@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/get/get.go`, watch.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Sequence
 

@@ -9,8 +9,6 @@ Host header to keep browsers out: a web page cannot pretend to be from localhost
 Source: kubectl `pkg/proxy/proxy_server.go`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """`run --attach`: waits for the new pod, connects to it, and ends with its exit code."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from knarr.client.dead_ends import has_exited

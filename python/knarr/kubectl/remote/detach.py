@@ -1,7 +1,5 @@
 """The keys that end `attach` and leave the container running. Their notation is Docker's."""
 
-from __future__ import annotations
-
 import string
 from typing import Final
 

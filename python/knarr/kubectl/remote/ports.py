@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/portforward`, `pkg/util/pod_port.go` and `service_port.go`; client-go `tools/portforward`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from ipaddress import ip_address
 from typing import NamedTuple

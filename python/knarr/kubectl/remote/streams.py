@@ -7,8 +7,6 @@ Both threads block, so no event loop is needed. The second thread waits on both 
 wakes that thread when the window is resized, or when the command has ended.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal
@@ -17,6 +15,8 @@ import threading
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, TextIO
+lazy from termios import TCSANOW, tcgetattr, tcsetattr
+lazy from tty import setraw
 
 from knarr.client.containers.remote import STDERR, STDOUT, CommandFailed, open_session
 from knarr.client.containers.remote import Session as Remote
@@ -180,8 +180,6 @@ def _has_terminal(session: Session) -> bool:
 @contextmanager
 def _raw_mode() -> Iterator[None]:
     """Put the terminal in raw mode, so that even Ctrl-C is forwarded. Restore it even after SIGTERM or SIGHUP."""
-    from termios import TCSANOW, tcgetattr, tcsetattr
-    from tty import setraw
 
     def stop(number: int, frame: object) -> None:
         raise Exit(1)

@@ -3,8 +3,6 @@
 Source: cli-runtime `pkg/resource/builder.go` and `visitor.go`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
@@ -12,6 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
+lazy from urllib.error import URLError
+lazy from urllib.request import urlopen
 
 from knarr.client.discovery import ServedResource
 from knarr.client.errors import ApiError, BadRequest, NotFound
@@ -27,6 +27,8 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.mutation import record_cause
 from knarr.kubectl.session import JSON, Object, Params, Place, Session
 from knarr.values import selector_matches
+lazy from knarr.kubectl.hints import add_hints
+lazy from knarr.kubectl.resource.kustomize import build_kustomization
 
 FILENAME: Final = Flag(
     "filename", "Files, directories or URLs with the objects; - is standard input.", (), "f", commas=True
@@ -162,8 +164,6 @@ def read_raw_objects(
     needs no server."""
     selector = flags.selector if "selector" in flags else ""
     if "kustomize" in flags and flags.kustomize:
-        from knarr.kubectl.resource.kustomize import build_kustomization
-
         files = [(flags.kustomize, build_kustomization(flags.kustomize))]
     else:
         recursive = "recursive" in flags and flags.recursive
@@ -207,8 +207,6 @@ def hinting(session: Session, source: str, document: Any) -> Iterator[None]:
 
 def _add_hints(session: Session, source: str, document: Any, error: Exception) -> None:
     if not session.is_kubectl:
-        from knarr.kubectl.hints import add_hints
-
         add_hints(session, source, document, error)
 
 
@@ -276,9 +274,6 @@ def _read_files(session: Session, name: str, recursive: bool) -> Iterator[tuple[
 
 
 def _download(url: str) -> bytes:
-    from urllib.error import URLError
-    from urllib.request import urlopen
-
     try:
         with urlopen(url, timeout=30) as response:
             return read_stream(response, url, LARGE_FILE_BYTES_MAX)

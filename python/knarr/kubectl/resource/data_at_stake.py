@@ -1,7 +1,5 @@
 """On a terminal, says how many objects the deletion of a CRD removes, and asks the user to confirm."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 

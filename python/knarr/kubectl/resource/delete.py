@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/delete/delete.go` and `pkg/cmd/wait/delete.go`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

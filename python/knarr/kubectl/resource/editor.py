@@ -3,8 +3,6 @@
 Source: kubectl `pkg/cmd/util/editor`.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Builds a kustomization by running the external program kustomize. In kubectl, kustomize is built in."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Sequence

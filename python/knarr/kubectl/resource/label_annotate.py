@@ -3,8 +3,6 @@
 Sources: kubectl `pkg/cmd/label/label.go`, `pkg/cmd/annotate/annotate.go`, and GetResourcesAndPairs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple

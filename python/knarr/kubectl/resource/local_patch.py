@@ -1,7 +1,5 @@
 """Applies a patch without a server, for `patch --local` and `--overrides`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr.codec import ProtobufError

@@ -1,8 +1,6 @@
 """Shared code for the commands that change objects: flags, query parameters, and messages that name an object's
 file."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.errors import ApiError, ConnectionFailed

@@ -1,7 +1,5 @@
 """--raw: sends a file to a path of the server, and prints the response."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

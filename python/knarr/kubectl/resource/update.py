@@ -1,7 +1,5 @@
 """Changes objects that exist: fetches all of them first, changes copies, and sends the differences."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from copy import deepcopy

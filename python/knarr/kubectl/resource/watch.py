@@ -1,7 +1,5 @@
 """Follows the changes of one object."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterator

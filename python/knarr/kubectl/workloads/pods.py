@@ -3,8 +3,6 @@
 Source: kubectl `pkg/polymorphichelpers`, `pkg/util/podutils`, `pkg/cmd/util/podcmd`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
@@ -25,6 +23,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.builder import Item, fetch_one, read_manifests, resolve_arguments
 from knarr.kubectl.session import Object, Place, Session
+lazy from knarr.kubectl.similar_objects import similar_workload
 
 CONTAINER: Final = Flag("container", "The container, if the pod has several.", short="c")
 
@@ -63,8 +62,6 @@ def fetch_by_name(session: Session, word: str) -> Item:
     try:
         return Item(place, fetch_one(session, place))
     except NotFound:
-        from knarr.kubectl.similar_objects import similar_workload
-
         if not session.is_kubectl and (near := similar_workload(session, place.name)):
             session.hints.append(f"did you mean {near}?")
         raise

@@ -4,8 +4,6 @@ A Deployment keeps its revisions as ReplicaSets. A DaemonSet or StatefulSet keep
 kubectl `pkg/polymorphichelpers/history.go`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from knarr.client import rollouts
@@ -19,6 +17,8 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.session import Object, Place, Session
 from knarr.values import selector_text
+lazy from knarr.kubectl.describe.pods import describe_pod_template as describe
+lazy from knarr.kubectl.describe.text import Text
 
 CAUSE: Final = "kubernetes.io/change-cause"
 
@@ -82,9 +82,6 @@ def _parse_revision(source: Object) -> Revision:
 
 def describe_template(template: Object) -> str:
     """A pod template, as `describe` shows it, but with its cells not aligned."""
-    from knarr.kubectl.describe.pods import describe_pod_template as describe
-    from knarr.kubectl.describe.text import Text
-
     lines: list[list[str]] = [[]]
     describe(Text(lines), template)
     # Continuation lines of a field start with the tab, without the field's indentation.

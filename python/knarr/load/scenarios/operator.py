@@ -3,8 +3,6 @@
 To test your own operator, run it as usual, and keep only the two steps at the end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

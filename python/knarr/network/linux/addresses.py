@@ -6,8 +6,6 @@ The metric does not affect routing, because these addresses have no route.
 Source: rtnetlink(7), `linux/if_addr.h`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

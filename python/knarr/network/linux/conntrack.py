@@ -5,8 +5,6 @@ It uses netlink, in the network namespace of the current thread. Source: kube-pr
 (`pkg/proxy/conntrack/cleanup.go`), `linux/netfilter/nfnetlink_conntrack.h`.
 """
 
-from __future__ import annotations
-
 import socket
 from collections import ChainMap
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping

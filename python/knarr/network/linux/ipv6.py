@@ -3,8 +3,6 @@
 Source: the kernel's Documentation/networking/ip-sysctl.rst.
 """
 
-from __future__ import annotations
-
 import fcntl
 import logging
 import os

@@ -1,7 +1,5 @@
 """The kernel modules and sysctls that the node's network needs, in the network namespace of the current thread."""
 
-from __future__ import annotations
-
 import logging
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 It does not use /sys/class/net, because that shows the network namespace in which it was mounted.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Source: proc_net_tcp, sock_diag(7).
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterable

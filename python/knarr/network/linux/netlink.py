@@ -1,7 +1,5 @@
 """Netlink messages, and requests to the kernel's netfilter. Source: netlink(7), `linux/netfilter/nfnetlink.h`."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

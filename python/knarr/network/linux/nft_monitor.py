@@ -5,8 +5,6 @@ number. So a check costs one system call while nothing changes, however large th
 `linux/netfilter/nf_tables.h`.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections import Counter
 from collections.abc import Iterator

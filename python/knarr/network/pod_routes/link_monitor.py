@@ -1,7 +1,5 @@
 """Notices changes of links, addresses and routes, so that a periodic check runs `ip` only after a change."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from functools import cached_property

@@ -8,8 +8,6 @@ There is one table per bridge, with the bridge's name. The bridge plugin's own o
 several times whenever a pod starts or stops, which delays the start by some 75 ms.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Sequence
 

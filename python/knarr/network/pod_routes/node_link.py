@@ -3,8 +3,6 @@
 Each node publishes this description in its Node object, so that any two nodes choose the same route to each other.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from ipaddress import IPv4Network, IPv6Interface

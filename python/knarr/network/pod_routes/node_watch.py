@@ -1,7 +1,5 @@
 """Watches the Nodes, and passes those that have changed to the router of `routing.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

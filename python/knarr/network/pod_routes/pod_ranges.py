@@ -6,8 +6,6 @@ annotation when it assigns a range to a Node (`knarr-kinds/src/node/ranges.rs`).
 annotation of their own (`knarr.conventions.ipv6`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network, ip_network
 from typing import Any

@@ -6,8 +6,6 @@ they are read, so none is lost if this process reads them late.
 Source: RFC 792, RFC 4443, RFC 3542, raw(7).
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

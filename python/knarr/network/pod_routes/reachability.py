@@ -3,8 +3,6 @@
 The result is only a report for `knarr status` and `knarr why`. It never makes a node NotReady.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import logging

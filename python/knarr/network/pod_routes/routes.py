@@ -23,8 +23,6 @@ which is also derived from the node's address:
 Source: RFC 7348; flannel's vxlan backend, which uses the same three entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ Usually only the entries of changed nodes are written. The kernel announces ever
 link. All entries are read and compared only if an announcement contradicts the desired state, or was lost.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import threading

@@ -3,8 +3,6 @@
 Source: rtnetlink(7), `linux/rtnetlink.h`, `linux/neighbour.h`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -10,8 +10,6 @@ send nothing to the tunnel's port on any node. The rules for pods ignore the VXL
 pass the rules as one packet, and the rules see only the first datagram's header.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from ipaddress import IPv4Address
 

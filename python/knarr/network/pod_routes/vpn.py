@@ -4,8 +4,6 @@ The VPN does not encrypt what takes the default route. So each range of the clus
 the kernel uses only while the real route is missing: before a node is known, or while the VPN is down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Address, ip_network
 from typing import Any

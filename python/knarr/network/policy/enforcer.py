@@ -5,8 +5,6 @@ policy exists, each node also watches the namespaces, its own pods, and the peer
 (`scopes.py`). A node holds only the policies of its pods' namespaces (`policy_watch.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@
 size of the selector or of the labels, whichever is smaller.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

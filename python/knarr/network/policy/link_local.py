@@ -5,8 +5,6 @@ that address, so pods may use it only for neighbour discovery. If the cluster ha
 at all. No pod may act as a router. The table exists with or without policies, and IPv4 packets never enter it.
 """
 
-from __future__ import annotations
-
 from knarr.kits.system.presence import exists
 from knarr.network.elements import Elements
 from knarr.network.family import IPV6

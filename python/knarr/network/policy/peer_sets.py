@@ -4,8 +4,6 @@ A "user" of a set is a namespace whose policies name that set. Several users can
 count against the limit of each user.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Starts and stops the watches of pods that a node needs for its policies, one for each scope of `scopes.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -17,8 +17,6 @@ The map `reach` is a second check of egress, which only a tenant's reach policy 
 Each address family has a table with the same chains and sets, and with its own addresses and ipBlocks.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ Each namespace is computed separately, and has a quota of rules, sets and member
 first. A policy that exceeds the quota isolates its pods and allows nothing.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace

@@ -13,8 +13,6 @@ addresses. The watch has two states:
 All lists read the newest revision, so a master that lags cannot make a node forget a policy.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -10,8 +10,6 @@ could steal its neighbours' traffic by ARP spoofing. In such a cluster, pods wit
 they can route.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 from ipaddress import IPv6Address

@@ -5,8 +5,6 @@ policies, not every pod in the cluster. A scope may contain more pods than a pol
 `peer_sets.py` matches each pod again.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The tables `ip knarr-policies` and `ip6 knarr-policies`: the rules that are the same for all NetworkPolicies."""
 
-from __future__ import annotations
-
 from knarr.network.family import IPV4
 from knarr.network.nft import PAST_THE_BRIDGE, FamilyTable
 from knarr.network.pod_routes.routes import VXLAN_ID, VXLAN_PORT

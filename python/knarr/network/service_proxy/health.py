@@ -6,8 +6,6 @@ node is checked at its `healthCheckNodePort`. Port 10249 serves the proxy's mode
 Source: kube-proxy, `pkg/proxy/healthcheck/{proxy,service}_health.go` and `cmd/kube-proxy/app/server.go`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Finds out which addresses and ports this host uses, for `port_owners.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/proxy/metrics and pkg/proxy/endpointschangetracker.go.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress

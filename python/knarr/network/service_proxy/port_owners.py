@@ -11,8 +11,6 @@ balancer, for example while the Service's pod restarts.
 A node port, a hostPort without an address and a listener on all addresses each count for both families.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

@@ -5,8 +5,6 @@ again. Nothing is applied until the first lists are complete; until then, the ta
 use.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

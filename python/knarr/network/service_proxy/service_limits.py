@@ -5,8 +5,6 @@ The cost grows as addresses times ports times endpoints, so even small objects c
 Costs are measured in entries; an entry is about one nftables element. A Service over its limit is trimmed to fit.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from itertools import chain, zip_longest

@@ -7,8 +7,6 @@ They point to the DNS link, and are deleted with that link.
 On a VPN, they keep packets to an unused Service address off the default route, which is not encrypted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -1,7 +1,5 @@
 """Stores all Services and their endpoints, and computes the nftables elements, DNS records and health checks."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections import OrderedDict

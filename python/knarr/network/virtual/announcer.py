@@ -1,7 +1,5 @@
 """Runs an `Election` against the Leases, the link and the clock, in a thread that a busy process does not delay."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

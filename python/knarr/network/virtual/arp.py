@@ -1,7 +1,5 @@
 """Sends and receives ARP packets for virtual IPv4 addresses. Source: RFC 826, RFC 5227."""
 
-from __future__ import annotations
-
 import socket
 import struct
 

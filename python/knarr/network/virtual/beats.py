@@ -5,8 +5,6 @@ They are unicast Ethernet frames, which need no port and pass IP firewalls.
 Source: packet(7).
 """
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 

@@ -24,8 +24,6 @@ have chosen other candidates meanwhile, and the holder may learn of them long af
 outage, the holder trusts ARP over the Leases.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

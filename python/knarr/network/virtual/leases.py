@@ -3,8 +3,6 @@
 Requests always go to the masters' own addresses, not to the API's virtual address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

@@ -6,8 +6,6 @@ The holder adds the address to its link, so the holder's kernel answers the clie
 The sockets here only announce that an address has moved, and detect other hosts that use the address.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

@@ -4,8 +4,6 @@ The holder's kernel joins the solicited-node group of each address, and also ans
 which routers check a neighbour. This module builds the IPv6 header too, so it needs no link-local address.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from array import array

@@ -3,8 +3,6 @@
 The node reports whether it is in the pool's subnet, and runs an `Announcer` while it is a candidate for any address.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The pool of addresses for LoadBalancer Services, and the data about it that the controller and the nodes exchange."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_address, ip_network

@@ -1,7 +1,5 @@
 """What a host says about its virtual addresses, in an annotation of its own Lease."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

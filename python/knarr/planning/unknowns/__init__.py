@@ -8,8 +8,6 @@ unread.py      the copy lacks something that matters to this change
 These modules get their data from change.py, which reads from the real cluster only what the change touches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from knarr.planning.report import Unknown

@@ -1,7 +1,5 @@
 """A compact record of who owns what, and of what the running pods use. It is built while the cluster is copied."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

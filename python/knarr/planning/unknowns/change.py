@@ -1,7 +1,5 @@
 """A rehearsed change, and the real objects around it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Finds the files and mounts that a container loses. diagnosis/data_losses.py checks the paths with persistent data."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable, Collection, Iterator
 from typing import Final

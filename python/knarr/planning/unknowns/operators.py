@@ -3,8 +3,6 @@
 Neither runs in the copy, so the plan cannot know the effect.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final

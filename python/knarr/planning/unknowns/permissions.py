@@ -1,7 +1,5 @@
 """Finds RBAC changes that revoke permissions of running pods. A plan does not know which permissions the pods use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import product
 from typing import Final

@@ -1,7 +1,5 @@
 """What differs between two specs of a pod, and whether its probes would notice a fault. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ If a workload has an address or data, the check covers every field that can keep
 workloads, it covers only a new image or command.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from functools import partial

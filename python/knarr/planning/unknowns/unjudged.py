@@ -1,7 +1,5 @@
 """Reports the writes whose effect a plan cannot compute: the writes to every kind outside `JUDGED`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from typing import Final

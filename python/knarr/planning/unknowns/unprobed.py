@@ -4,8 +4,6 @@ A passing probe counts as proof only for the fields that an ordinary release cha
 including future ones, is reported here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

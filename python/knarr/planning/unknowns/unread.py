@@ -1,7 +1,5 @@
 """Reports the objects that could not be read, if they matter to this change."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final

@@ -1,16 +1,22 @@
 """The stand-in for kube-apiserver."""
 
-from __future__ import annotations
-
 import gc
 import os
 import time
 from collections.abc import Callable
+lazy import dataclasses
+lazy import shutil
+lazy from pathlib import Path
 
 from knarr.cluster.refusal import Refusal
 from knarr.testing.envtest.etcd import fetch_data_directory
 from knarr.testing.envtest.flags import Flags
 from knarr.testing.envtest.process import PARENT_POLL_SECONDS, remove_abandoned, run_stand_in
+lazy from knarr.kits.log_format import log_to_stderr
+lazy from knarr.testing.envtest.control_plane import control_plane
+lazy from knarr.testing.envtest.credentials import Credentials
+lazy from knarr.testing.envtest.parts import chosen_parts
+lazy from knarr.testing.envtest.server_flags import read_address, read_options
 
 
 def main() -> None:
@@ -19,17 +25,6 @@ def main() -> None:
 
 
 def _serve(flags: Flags, is_suite_running: Callable[[], bool]) -> None:
-    # Import here, so that `run_stand_in` also reports the ImportError of a broken installation.
-    import dataclasses
-    import shutil
-    from pathlib import Path
-
-    from knarr.kits.log_format import log_to_stderr
-    from knarr.testing.envtest.control_plane import control_plane
-    from knarr.testing.envtest.credentials import Credentials
-    from knarr.testing.envtest.parts import chosen_parts
-    from knarr.testing.envtest.server_flags import read_address, read_options
-
     log_to_stderr("debug" if flags.number("v", 0) >= 4 else "info")
     parts, etcd = chosen_parts(), flags.http_address("etcd-servers")
     address, credentials = read_address(flags, "bind-address"), Credentials(flags)

@@ -1,7 +1,5 @@
 """Writes the directory for KUBEBUILDER_ASSETS: three shell scripts that run this installation of knarr."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

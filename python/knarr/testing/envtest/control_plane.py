@@ -1,7 +1,5 @@
 """Runs an API server without knarr's extras. The parts that KNARR_ENVTEST chooses run beside it."""
 
-from __future__ import annotations
-
 import dataclasses
 import resource
 from collections.abc import Callable, Iterator
@@ -13,6 +11,8 @@ from knarr.apiserver import ApiServer, Options
 from knarr.cluster.refusal import Refusal
 from knarr.errors import OpenError
 from knarr.testing.envtest.parts import Parts
+lazy from knarr.cluster.assembly import write_kubeconfig
+lazy from knarr.testing.envtest.workers import run_workers
 
 _OPEN_FILES: Final = 10_240  # The most that macOS allows. Its default is 256.
 
@@ -49,9 +49,6 @@ def control_plane(options: Options, parts: Parts, kubeconfig: Path | None = None
             raise Refusal(str(error)) from None
         plane, pki = ControlPlane(server, lambda: None), Path(options.pki_dir)
         if parts.controllers or kubeconfig:
-            from knarr.cluster.assembly import write_kubeconfig
-            from knarr.testing.envtest.workers import run_workers
-
             server.port = server.gateway.serve("127.0.0.1", 0, pki / "apiserver.crt", pki / "apiserver.key")
             kubeconfig = kubeconfig or pki / "admin.conf"
             write_kubeconfig(pki.parent, server.port, kubeconfig)

@@ -1,14 +1,18 @@
 """Builds the directory of certificates and keys for `ApiServer` from the files named in kube-apiserver's flags."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
+
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives import serialization
+lazy from cryptography.hazmat.primitives.asymmetric import ec
 
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.system.bounded_read import read_file
 from knarr.testing.envtest.flags import Flags, unsupported
+lazy from knarr.cluster.assembly import create_certificates
+lazy from knarr.kits.crypto.certificates import PEM, pem_of_key
 
 _SIGNING_FLAG: Final = "service-account-signing-key-file"
 _VERIFYING_FLAG: Final = "service-account-key-file"
@@ -57,8 +61,6 @@ class Credentials:
         pki, own_ca = directory / "pki", b""
         pki.mkdir(mode=0o700, parents=True)
         if for_controllers or not self._client_ca or "sa.key" not in self._files:
-            from knarr.cluster.assembly import create_certificates
-
             create_certificates(directory)
             own_ca = (pki / "ca.crt").read_bytes()
         for name, content in (self._files | {"ca.crt": own_ca + self._client_ca}).items():
@@ -77,12 +79,6 @@ def _read_pem(flag: str, path: str | Path) -> bytes:
 
 def _convert_key(flag: str, pem: bytes) -> bytes:
     """Return a signing key as PKCS #8, and any other key or certificate as a public key."""
-    from cryptography import x509
-    from cryptography.hazmat.primitives import serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
-
-    from knarr.kits.crypto.certificates import PEM, pem_of_key
-
     private: object = None
     public: object
     try:

@@ -4,8 +4,6 @@ directory, so the data lasts as long as with a real etcd. A suite can restart th
 Plain sockets are used, because importing an HTTP library would take longer than envtest's first polling interval.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Parses a command line as Go programs do, and finds the flags that nothing has read."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

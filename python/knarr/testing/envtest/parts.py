@@ -1,11 +1,10 @@
 """The value of KNARR_ENVTEST: what runs beside the API server."""
 
-from __future__ import annotations
-
 import os
 from typing import Final, NamedTuple
 
 from knarr.cluster.refusal import Refusal
+lazy from knarr.controllers import NAMES
 
 VARIABLE: Final = "KNARR_ENVTEST"
 _NODES_MAX: Final = 10_000
@@ -24,8 +23,6 @@ def chosen_parts(default: str = "none") -> Parts:
     text = os.environ.get(VARIABLE, "").strip() or default
     if text == "none":
         return Parts()
-    from knarr.controllers import NAMES
-
     controllers = set(NAMES) - _EXCLUDED
     groups = {"all": {*controllers, "scheduler", "nodes"}, "controllers": controllers}
     chosen, removed, nodes = set[str](), set[str](), 1

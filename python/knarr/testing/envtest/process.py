@@ -1,13 +1,13 @@
 """Runs a stand-in for etcd or kube-apiserver: stops it when its parent exits, and shows its errors to the user."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
+lazy import shutil
+lazy import traceback
 
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.testing.envtest.flags import Flags
@@ -31,8 +31,6 @@ def run_stand_in(serve: Callable[[Flags, Callable[[], bool]], None]) -> None:
     except OSError as error:
         message = os_error_refusal(error).text()
     except Exception:  # noqa: BLE001 - nobody would see Python's own report
-        import traceback
-
         message = traceback.format_exc()
     _report(f"{os.path.basename(sys.argv[0])} (knarr envtest): {message}\n", parent)
     sys.exit(1)
@@ -43,8 +41,6 @@ def remove_abandoned(directory: str) -> None:
 
     If the suite has chosen the directory itself, the directory is kept.
     """
-    import shutil
-
     if os.path.basename(directory).startswith("k8s_test_framework_"):
         shutil.rmtree(directory, ignore_errors=True)
 

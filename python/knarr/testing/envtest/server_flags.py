@@ -1,7 +1,5 @@
 """Turns kube-apiserver's flags into `Options`. All functions raise Refusal for a value that knarr cannot obey."""
 
-from __future__ import annotations
-
 import dataclasses
 import ipaddress
 import json
@@ -17,6 +15,9 @@ from knarr.cluster.settings.dual_stack import parse_service_range
 from knarr.conventions.ipv6 import Ipv6Ranges
 from knarr.kits.package_files import package_file
 from knarr.testing.envtest.flags import Flags, unsupported
+lazy from knarr.cluster.settings import admission, audit, authentication, security
+lazy from knarr.cluster.settings.declarations import Config
+lazy from knarr.cluster.settings.setting import settings_of
 
 LOOPBACK: Final = "127.0.0.1"
 SERVICE_RANGE: Final = "10.0.0.0/24"
@@ -137,10 +138,6 @@ def _check_runtime_config(flags: Flags) -> None:
 
 
 def _add_security(options: Options, flags: Flags) -> Options:
-    from knarr.cluster.settings import admission, audit, authentication, security
-    from knarr.cluster.settings.declarations import Config
-    from knarr.cluster.settings.setting import settings_of
-
     fields: dict[str, Any] = {"enable_admission_plugins": tuple(options.admission)}
     for each in settings_of(Config):
         if each.key.startswith(_SECURITY_PREFIXES) and each.key in flags.unread:

@@ -1,7 +1,5 @@
 """Runs a program against a temporary cluster, and stops the cluster when the program exits."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Runs the chosen controllers and hollow nodes in a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
@@ -17,6 +15,7 @@ from knarr.cluster.assembly import await_untainted, controller_settings, ensure_
 from knarr.controllers.runtime import RunConfig
 from knarr.controllers.runtime.main import serve
 from knarr.testing.envtest.parts import Parts
+lazy from knarr.load.nodes import HollowNodes
 
 _CAPACITY: Final = {"cpu": "8", "memory": "32Gi", "pods": "110"}
 
@@ -38,8 +37,6 @@ def run_workers(server: ApiServer, kubeconfig: Path, pki: Path, parts: Parts) ->
         async with AsyncExitStack() as cleanup:
             cleanup.callback(stop.set)
             if parts.nodes:
-                from knarr.load.nodes import HollowNodes
-
                 client = HttpClient(load_kubeconfig(kubeconfig), user_agent="knarr-hollow")
                 nodes = HollowNodes(await cleanup.enter_async_context(client))
                 cleanup.callback(nodes.stop)

@@ -1,7 +1,5 @@
 """The pods of the comparison. Each module has the cases of one area; `generated` mixes the areas at random."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from tests.peers.kubelet.cases import (

@@ -1,7 +1,5 @@
 """What a case is, and the node and the objects that all cases can rely on."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import dataclass
 from pathlib import Path

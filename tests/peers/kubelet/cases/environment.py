@@ -1,7 +1,5 @@
 """Variables, commands, images, host names, /etc/hosts and resolv.conf."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

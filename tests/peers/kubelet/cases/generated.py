@@ -1,7 +1,5 @@
 """Pods that combine the fields of the written cases at random. Each is determined by its number."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 from typing import Any

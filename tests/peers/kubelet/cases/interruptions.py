@@ -1,7 +1,5 @@
 """Crashes, kills and changes that meet a pod in the middle of something else."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

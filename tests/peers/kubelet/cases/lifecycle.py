@@ -1,7 +1,5 @@
 """Init containers and sidecars, restarts, probes, hooks, termination, statuses and log files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The cgroups of pods and containers, and resizes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Restart policies of single containers, and rules by exit code."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

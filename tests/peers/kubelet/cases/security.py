@@ -1,7 +1,5 @@
 """Security contexts, namespaces, and what the node itself rejects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

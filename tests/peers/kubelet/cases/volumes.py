@@ -1,7 +1,5 @@
 """Volumes and their mounts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -12,8 +12,6 @@ Controllers race with each other, so some steps have several outcomes. Steps tha
 repeated on Kubernetes. If it then ends as knarr did, the sequence counts as decided by chance.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """What all kinds of sequences share. An author chooses each step from its seed and from the settled objects."""
 
-from __future__ import annotations
-
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """A sequence of steps with the state after each, and its form in a file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field

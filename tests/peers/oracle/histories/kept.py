@@ -3,8 +3,6 @@
 docs/reference/differences.md has those that matter to users.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from fnmatch import fnmatchcase

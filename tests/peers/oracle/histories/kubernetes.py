@@ -4,8 +4,6 @@ All sequences take their next step together, and then the whole cluster settles.
 nothing while the controllers are busy with others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import tempfile

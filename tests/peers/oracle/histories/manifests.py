@@ -1,7 +1,5 @@
 """The objects that sequences create. Selectors and names keep each sequence on its own nodes, volumes and classes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.peers.oracle.histories.state import OWN, SELECTED_NODE, annotation

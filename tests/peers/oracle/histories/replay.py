@@ -1,7 +1,5 @@
 """Plays recorded sequences on knarr. After each step it waits until the objects are as they were on Kubernetes."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -9,8 +9,6 @@ rollout is a state that lasts. A step is a list of actions, each `[verb, kind, l
     provision PersistentVolumeClaim LABEL name of the volume
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

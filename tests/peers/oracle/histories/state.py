@@ -4,8 +4,6 @@ Left out are times, uids, hashes, numbers of writes, and the names of objects th
 and counted, so it does not matter which of two equal pods a controller deleted, or which of two got a volume.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -4,8 +4,6 @@ All volumes differ in size, so one of them fits a claim best. Which of several w
 chance. So either only one claim can take it, or the claims are alike.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Iterator
 

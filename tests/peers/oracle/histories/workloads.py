@@ -4,8 +4,6 @@ Where two controllers or two pods would race for one place, the step is left out
 outcome.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Iterator
 from typing import Any

@@ -8,6 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+lazy from kubernetes import client, config
 
 
 class ExistingCluster:
@@ -22,8 +23,6 @@ class ExistingCluster:
 
 
 def _configuration():
-    from kubernetes import client, config
-
     config.load_kube_config(client_configuration=(configuration := client.Configuration()))
     return configuration
 

@@ -1,8 +1,6 @@
 """Goal: containerd starts with the settings that containers need. Method: a substitute program that records how it
 was started; the sandbox image is unpacked."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

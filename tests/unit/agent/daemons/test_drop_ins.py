@@ -1,8 +1,6 @@
 """Goal: drop-ins and installed runtimes extend containerd's configuration, and leave knarr's part intact. Method:
 texts, and the tables that are made of them."""
 
-from __future__ import annotations
-
 import tomllib
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: each container gets the right devices, and no device goes to two pods. Method: the device manager and its
 sockets with a plugin in the same process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,8 +1,6 @@
 """Goal: a pod's limits are written to the right files of cgroups v1 and v2, and its cgroup is removed completely.
 Method: a folder instead of the kernel's hierarchy; tests/cluster/agent uses the real one."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: the node shares its CNI directories with add-ons, and says when they cannot connect a pod.
 Method: files in a temporary directory, and shell scripts as plugins."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

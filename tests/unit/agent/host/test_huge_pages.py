@@ -1,7 +1,5 @@
 """Goal: huge pages are offered, admitted and limited as by a kubelet. Method: directories instead of the kernel's."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

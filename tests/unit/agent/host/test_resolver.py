@@ -1,8 +1,6 @@
 """Goal: pods get a resolver that they can reach, and their text adds no lines to resolv.conf or the hosts file.
 Method: host files as distributions write them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Goal: layers are merged as in overlayfs, and cannot touch files outside their directory. Method: tars in memory."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

@@ -1,7 +1,5 @@
 """Goal: image references and pull secrets are resolved as in Kubernetes. Method: tables of cases."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

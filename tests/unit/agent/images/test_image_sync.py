@@ -1,8 +1,6 @@
 """Goal: nodes share exactly the images of the list. Method: the list as it is written and read; archives of other
 nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import io

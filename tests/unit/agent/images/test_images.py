@@ -1,7 +1,5 @@
 """Goal: a pod's image is pulled with the pod's own credentials. Method: a minimal registry instead of a runtime."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

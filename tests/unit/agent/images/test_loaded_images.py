@@ -1,8 +1,6 @@
 """Goal: a node follows the list of loaded images whatever fails, serves them to others, and reports its transfers.
 Method: the real loop with a store, peers and a list in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from types import SimpleNamespace

@@ -1,8 +1,6 @@
 """Goal: only pods with a login use an image that was pulled with one, whatever fails. Method: a runtime in memory.
 A pod with the policy Never shows who may use the node's copy."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

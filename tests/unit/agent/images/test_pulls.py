@@ -1,8 +1,6 @@
 """Goal: an image is pulled when its policy says so, with each login in turn, and a failure backs off. Method: the real
 puller with a runtime in memory and a clock that the test sets."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

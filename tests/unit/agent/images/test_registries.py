@@ -1,8 +1,6 @@
 """Goal: each runtime gets what `registries.yaml` says, and a mistake in it is named. Method: files, and what is made of
 them."""
 
-from __future__ import annotations
-
 import os
 import tomllib
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: both image stores keep their common promises, and explain a runtime's errors. Method: a containerd and a
 Docker Engine in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,8 +1,6 @@
 """Goal: the files of an image stay for as long as a pod may have them mounted. Method: pods' directories, and a store
 that only keeps a set."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from unittest.mock import AsyncMock, Mock

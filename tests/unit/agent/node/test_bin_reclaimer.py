@@ -1,8 +1,6 @@
 """Goal: no pod pays for a full disk while its bin can give way, and the bin loses no more than it must. Method: a
 hollow node with real files, on a disk that reports 4,000 KiB, of which the bin's entries take their part."""
 
-from __future__ import annotations
-
 import os
 import threading
 from unittest.mock import AsyncMock, Mock

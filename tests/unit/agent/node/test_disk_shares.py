@@ -1,8 +1,6 @@
 """Goal: under disk pressure the namespace that holds most pays. Method: a hollow node with real files, on a disk that
 reports to be small and full."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """Goal: a busy agent keeps its Lease, and a stuck one does not. Method: the test blocks the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import AsyncMock

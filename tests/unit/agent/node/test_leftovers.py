@@ -1,8 +1,6 @@
 """Goal: at the end of a node, only its own rules are removed from iptables' `nat` table, and portmap's chains if no
 port is mapped. Method: outputs of iptables-save, and the expected arguments for iptables."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

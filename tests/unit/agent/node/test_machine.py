@@ -1,7 +1,5 @@
 """Goal: reservations and eviction thresholds reduce what pods may request. Method: a machine with round numbers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

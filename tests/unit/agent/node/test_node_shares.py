@@ -1,8 +1,6 @@
 """Goal: a pod or namespace that asks for too much costs only itself. Method: a hollow node with small limits, and a
 second namespace."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import threading

@@ -1,8 +1,6 @@
 """Goal: a node under pressure says so as a kubelet does, and frees what is short in Kubernetes' order. Method: tables
 of measurements and of pods; the words are kubelet's."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

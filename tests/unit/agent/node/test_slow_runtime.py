@@ -1,8 +1,6 @@
 """Goal: a slow runtime costs neither the node its readiness nor further pods their lives, and a dead one is noticed.
 Method: runtimes whose calls hang or fail."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

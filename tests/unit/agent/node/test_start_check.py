@@ -1,8 +1,6 @@
 """Goal: only a lasting fault of the node makes it NotReady, and pods cannot cause many trials. Method: a runtime whose
 starts fail as the test says, and a clock of the test's own."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: the sizes of local volumes are known at little cost, and a volume that passes its request is reported once.
 Method: real files, and a clock that the test sets."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock

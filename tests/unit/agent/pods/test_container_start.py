@@ -1,7 +1,5 @@
 """Goal: termination messages are truncated as in Kubernetes. Method: a file that is too long."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

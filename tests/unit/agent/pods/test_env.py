@@ -1,7 +1,5 @@
 """Goal: a container's environment is as in Kubernetes. Method: tables of cases."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

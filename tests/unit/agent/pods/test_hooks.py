@@ -1,7 +1,5 @@
 """Goal: an HTTP hook fails only if there is no response. Method: a server on loopback that sends a single response."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, cast
 

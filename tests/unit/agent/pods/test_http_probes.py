@@ -1,7 +1,5 @@
 """Goal: an HTTP probe judges a response as a kubelet does. Method: servers on loopback that send fixed bytes."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

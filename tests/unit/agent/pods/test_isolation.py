@@ -1,8 +1,6 @@
 """Goal: a container gets the isolation that its pod requires, or does not start. Method: tables, from a pod's spec to
 the CRI's request."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock

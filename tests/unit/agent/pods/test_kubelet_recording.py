@@ -3,8 +3,6 @@ kubelet. The agent's code gets the same pods, with a simulated runtime and witho
 runtime, its files, its cgroup values and its statuses must be kubelet's, except for the differences in
 tests/peers/kubelet/kept.py."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

@@ -2,8 +2,6 @@
 server decides which are accepted. A whole agent runs them with hollow containers. What only a real node does with them
 (files, and the requests to both runtimes) is called directly."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What the runtime has is compared with what workers know, while pods come and go."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from dataclasses import replace

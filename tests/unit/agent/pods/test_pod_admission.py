@@ -1,7 +1,5 @@
 """Goal: a node admits pods as in Kubernetes. Method: tables of cases."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

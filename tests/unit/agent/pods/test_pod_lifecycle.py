@@ -1,8 +1,6 @@
 """Goal: the agent starts and stops containers as kubelet does. Method: the whole agent with a hollow runtime, whose
 calls are recorded or held back."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from dataclasses import replace

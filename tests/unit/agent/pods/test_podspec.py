@@ -1,7 +1,5 @@
 """Goal: a pod's ports, hostname, DNS and mounts are as in Kubernetes. Method: tables of cases."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """When probes run: a container's commands are answered by a fake runtime, in real time."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -1,8 +1,6 @@
 """Goal: a status patch changes the server's status to the new one, repeats nothing, and keeps the conditions of
 others. Method: comparison with the strategic merge of the small API server."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from typing import Any

@@ -1,8 +1,6 @@
 """Goal: a running pod gets other resources where its node has them, and its status says why not. Method: a table for
 what hinders; the whole agent with hollow containers against a small API."""
 
-from __future__ import annotations
-
 import copy
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Goal: resources become cgroup values and OOM scores as in Kubernetes. Method: tables of cases."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: the pod state machine starts the right actions. Method: tables of (pod, observed) -> actions, and property
 tests with random pods (hypothesis): with a perfect runtime, every pod reaches the state in its spec."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Any

@@ -1,8 +1,6 @@
 """Goal: the responses of commands are read one at a time, and a command that hangs delays no other. Method: a gRPC
 server on a Unix socket."""
 
-from __future__ import annotations
-
 import asyncio
 
 import grpc

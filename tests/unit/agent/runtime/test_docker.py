@@ -1,8 +1,6 @@
 """Goal: Docker is asked for what a pod's configuration says, and an Engine that is too old is named. Method: documents
 for given values; an Engine of this test that only knows its version."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: the node's server obeys the API server's word on tokens and users, and asks once. Method: a client in Python
 that answers reviews and counts them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Goal: a node tells which of its ports are taken, and what a container's log is called where collectors look. Method:
 lines of /proc/net/tcp; a container as a value."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

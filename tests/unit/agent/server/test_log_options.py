@@ -1,7 +1,5 @@
 """Goal: the options of a log request are read as by a kubelet, and select the right lines. Method: a small log."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

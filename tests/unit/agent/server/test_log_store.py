@@ -1,8 +1,6 @@
 """Goal: the agent gives the log store the right sources and size, and serves its searches. Method: files in a temporary
 directory stand for a runtime's. The store's own rules are tested in rust/knarr-logs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

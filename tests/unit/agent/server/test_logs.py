@@ -1,8 +1,6 @@
 """Goal: kubectl gets the requested part of a log, also after a rotation. Method: files in the CRI's format, compared
 with a simple implementation (split, filter, join)."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

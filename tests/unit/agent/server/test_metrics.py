@@ -1,8 +1,6 @@
 """Goal: what a node tells of its pods is what Prometheus and metrics-server read. Method: a pod as a value, the lines
 that dashboards ask for; the hollow runtime under a clock of its own."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Any

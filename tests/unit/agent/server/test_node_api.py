@@ -1,8 +1,6 @@
 """Goal: the node listens where it is configured to, and follows its certificate. Method: the real `NodeApi` with
 servers that open no socket."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from types import SimpleNamespace

@@ -1,8 +1,6 @@
 """Goal: the agent learns when a client of its port has left, and one address cannot occupy it. Method: the core's
 server on loopback, whose calls the test answers."""
 
-from __future__ import annotations
-
 import queue
 import socket
 import ssl

@@ -1,8 +1,6 @@
 """Goal: a node's own series follow what it does. Method: the whole agent with the hollow runtime, whose counters are
 compared before and after; volumes in a temporary directory; the kernel's files as text."""
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

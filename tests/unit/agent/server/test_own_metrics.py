@@ -1,7 +1,5 @@
 """Goal: the node's /metrics count its pods and tell when its certificates expire. Method: workers as values."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 

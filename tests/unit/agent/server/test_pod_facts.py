@@ -1,8 +1,6 @@
 """Goal: `knarr why` learns on what a pod listens, and what has changed since it started. Method: pods as values, and
 tables like those of /proc/net."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,8 +1,6 @@
 """Goal: each route of the node gives kubelet's response or error. Method: pods as values, and a runtime whose URLs
 repeat the request."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from types import SimpleNamespace

@@ -2,8 +2,6 @@
 disconnects, its log stream ends. Method: a Python object that records the calls and is used from another thread,
 like by the core."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

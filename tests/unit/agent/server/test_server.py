@@ -1,8 +1,6 @@
 """Goal: a log request returns the log of the same container as in Kubernetes, or the same error. Method: a pod as a
 value, and real log files."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

@@ -2,8 +2,6 @@
 API server with the volume controllers, and a gRPC server that records requests. `tests/manual.sh csi` has real
 drivers."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import itertools

@@ -1,7 +1,5 @@
 """Goal: the CSINode follows a driver's volume limit, and its Node. Method: the node and driver of test_csi.py."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock
 

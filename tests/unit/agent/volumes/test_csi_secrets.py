@@ -1,8 +1,6 @@
 """Goal: a driver gets the Secrets, attributes and tokens that a volume names. Method: the node and driver of
 test_csi.py."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import AsyncMock
 

@@ -2,8 +2,6 @@
 Method: a pod's volumes on real directories, which the test moves and deletes; a renamed directory stands for a disk
 that is not mounted."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Goal: NFS volumes are mounted with the right arguments, and failures are reported. Method: a script in place of
 `mount`. `tests/manual.sh vm` has a real server."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

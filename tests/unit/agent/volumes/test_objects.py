@@ -1,7 +1,5 @@
 """Goal: a pod gets the volume of its claim. Method: a client with prepared responses."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: a projected volume has the current trust bundles, and a key with its certificate. Method: a real API server,
 which the node calls with its own rights. The test is the signer."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import os

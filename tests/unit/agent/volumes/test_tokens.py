@@ -3,8 +3,6 @@ atomically. If renewal fails, the old token is used as long as it is valid. Meth
 that counts requests; then the whole agent with a small API server that issues short-lived tokens. Source:
 pkg/kubelet/token/token_manager.go."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

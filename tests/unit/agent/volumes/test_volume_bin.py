@@ -2,8 +2,6 @@
 repeated after a crash. Method: real directories, clocks that the test sets, and a crash at each system call that
 changes the disk."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading

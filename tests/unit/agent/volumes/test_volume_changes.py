@@ -1,8 +1,6 @@
 """Goal: a backup notices every write to a volume, and holds and paused probes end when they should.
 Method: real files, a clock of the test's own, and a probe of a runtime that only answers when it is told to."""
 
-from __future__ import annotations
-
 import asyncio
 import mmap
 import time

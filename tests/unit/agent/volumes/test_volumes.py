@@ -1,8 +1,6 @@
 """Goal: volumes contain exactly the requested files, change atomically, and cannot write outside of their folder.
 Method: real files in a temporary folder, without mounts; hypothesis for the atomic writer."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import copy

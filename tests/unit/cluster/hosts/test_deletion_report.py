@@ -1,8 +1,6 @@
 """Goal: before a host's data is deleted, the user reads exactly what goes and what stays. Method: data directories, a
 fake API and a fake table of mounts."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.cluster.hosts import deletion

@@ -1,8 +1,6 @@
 """Goal: a host joins only the cluster of its command, writes nothing before it is accepted, and on a later join
 replaces only what is broken. Method: `join` against a fake master that signs real certificates."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import json

@@ -1,8 +1,6 @@
 """Goal: a host leaves or is removed in an order that loses nothing, masters can be renumbered, and tokens do what they
 say. Method: the commands against a fake API, which records its writes between the host's stops and starts."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

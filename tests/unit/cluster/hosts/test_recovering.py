@@ -1,8 +1,6 @@
 """Goal: a master never serves a lost or outdated store, `recover` founds a group only if the old one cannot work, and
 `store copy` keeps the old data. Method: data directories with a fake store, among fake masters."""
 
-from __future__ import annotations
-
 import dataclasses
 from types import SimpleNamespace
 

@@ -1,8 +1,6 @@
 """Goal: a restore stops no working cluster, keeps what it replaces, can be undone, and makes a copy that leaves its
 original alone. Method: a fake snapshot and fake objects, among fake masters."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

@@ -1,8 +1,6 @@
 """Goal: a start checks its settings, and warns of changes that other hosts need too. Method: data directories of
 stopped hosts."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.cluster import startup
 from knarr.cluster.refusal import Refusal

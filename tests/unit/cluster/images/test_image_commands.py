@@ -1,8 +1,6 @@
 """Goal: `knarr image` builds with whichever builder there is, lists what it loaded, and removes only what it should.
 Method: a fake API, a fake image store and fake builders."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import os

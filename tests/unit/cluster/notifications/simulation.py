@@ -1,7 +1,5 @@
 """Masters that run the notifier's real checks in virtual time, with a verdict and receivers that a test controls."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace

@@ -1,7 +1,5 @@
 """Goal: each message arrives once, whichever receiver or master fails. Method: the real checks in virtual time."""
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Goal: each service accepts every message, and shows tenants' text as text. Method: encodes messages."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: one real fault gives one message, and one at its end; a healthy state gives none; no fault hides another.
 Method: the real checks of one master in virtual time."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

@@ -1,8 +1,6 @@
 """Goal: requests and commands are bounded, and their errors say what is wrong without a secret. Method: receivers on
 loopback, and real commands."""
 
-from __future__ import annotations
-
 import base64
 import re
 import socket

@@ -1,8 +1,6 @@
 """Goal: a host finds, repairs or renews exactly the certificates that need it, and uses only a directory that is its
 own. Method: real keys in data directories, and a fake master that signs them."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import errno

@@ -1,8 +1,6 @@
 """Goal: a change of keys moves on only when everybody has followed, and says who has not. Method: the commands against
 a fake API, whose master follows a rotation with real keys."""
 
-from __future__ import annotations
-
 import base64
 import json
 

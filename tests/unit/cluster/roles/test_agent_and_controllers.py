@@ -1,8 +1,6 @@
 """Goal: the agent, the controllers and the scheduler get the host's settings, restart when those change, and run the
 administrator's tasks only when needed. Method: the roles with fakes of what they start."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import itertools

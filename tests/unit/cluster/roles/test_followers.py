@@ -1,8 +1,6 @@
 """Goal: a host's processes follow new keys and settings in order, and report only what they have loaded. Method: real
 keys, fake objects, and loops that run step by step."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import itertools

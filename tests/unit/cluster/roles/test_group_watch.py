@@ -1,8 +1,6 @@
 """Goal: a running master records its group, stops when it must not serve, and hands over before a planned stop.
 Method: a fake store and gateway, with the threads' loops run step by step."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

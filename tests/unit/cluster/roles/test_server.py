@@ -1,8 +1,6 @@
 """Goal: the server checks its host before it opens the store, loads its keys before it listens, and closes everything
 however it ends. Method: its main loop step by step, with fakes of its parts."""
 
-from __future__ import annotations
-
 import dataclasses
 import io
 import os

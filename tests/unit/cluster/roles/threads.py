@@ -1,7 +1,5 @@
 """Lets the loops of threads and tasks run step by step."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

@@ -7,6 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 from knarr.cluster import address, startup
+from knarr.cluster.backup.snapshot_file import KEYS
+from knarr.cluster.checks import ipv6
 from knarr.cluster.config import resolve_config
 from knarr.cluster.hosts.join_ipv6 import check_ipv6
 from knarr.cluster.hosts.join_request import inherit_settings
@@ -112,8 +114,6 @@ def test_later_starts_may_add_repeat_or_omit_the_ranges_but_not_change_them(star
     ],
 )
 def test_a_restore_takes_the_ranges_of_its_flags_or_else_of_the_snapshot(start, saved, given, expected):
-    from knarr.cluster.backup.snapshot_file import KEYS
-
     contents = SimpleNamespace(about={"settings": saved}, cluster_id="c", files=dict.fromkeys(KEYS, b""))
     config, _ = restored_settings(start(**BOTH).data_dir, contents, given)
     assert config.ipv6_cluster_cidr == expected
@@ -144,7 +144,7 @@ def test_a_public_address_is_named_when_a_host_joins_a_cluster_with_ipv6(tmp_pat
 
 
 def test_a_joining_host_may_repeat_the_ranges_in_effect_and_no_others(tmp_path):
-    def join(given, ipv6):
+    def join(given, ranges):
         own = resolve_config(str(tmp_path), HOST | given | {"join": "192.0.2.9:6443"})
         settings = inherit_settings(IPV4 | {"ipv6_cluster_cidr": "", "ipv6_service_cidr": ""}, given)
         check_ipv6(own, resolve_config(str(tmp_path), HOST | settings), {"settings": settings, "ipv6": ipv6}, print)
@@ -152,18 +152,16 @@ def test_a_joining_host_may_repeat_the_ranges_in_effect_and_no_others(tmp_path):
     in_effect = {"pods": ["fd00:1::/56"], "services": ["fd00:2::/112"], "nodePrefix": 64}
     join(BOTH, in_effect)
     join({}, in_effect)
-    for given, ipv6, message in (
+    for given, ranges, message in (
         (pods("fd00:3::/56"), in_effect, "the cluster's pods have fd00:1::/56, not fd00:3::/56"),
         ({"node_cidr_mask_size_ipv6": 80}, in_effect, "get a /64 each"),
         (BOTH, {}, "the cluster has none"),
     ):
         with pytest.raises(Refusal, match=message):
-            join(given, ipv6)
+            join(given, ranges)
 
 
 def test_a_host_without_ipv6_may_join_and_is_told_but_cannot_found_the_cluster(tmp_path, monkeypatch):
-    from knarr.cluster.checks import ipv6
-
     monkeypatch.setattr(ipv6, "why_unsupported", lambda *_: "no kernel")
     real, said = HOST | {"runtime": "cri"}, []
     joining = resolve_config(str(tmp_path), real | {"join": "192.0.2.9:6443"})
@@ -184,7 +182,5 @@ def test_a_host_without_ipv6_may_join_and_is_told_but_cannot_found_the_cluster(t
     ],
 )
 def test_a_firewall_that_only_knows_the_ipv4_range_is_named(table, rules, fix):
-    from knarr.cluster.checks import ipv6
-
     results = list(ipv6.check_table(ipv6.Ipv6Ranges((IPv6Network("fd00:1::/56"),)), table, rules))
     assert [fix in each.fix for each in results] == [True] * bool(fix)

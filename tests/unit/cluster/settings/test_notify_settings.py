@@ -1,7 +1,5 @@
 """Goal: a receiver that cannot work is rejected at once, and no output has its value. Method: resolves settings."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """A machine whose processes, systemd and network namespaces are made up. Only pipes and files are real."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

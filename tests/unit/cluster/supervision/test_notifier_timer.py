@@ -1,7 +1,5 @@
 """Goal: the supervisor keeps the notifier going, whatever a check does. Method: shell commands stand in for checks."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Goal: the supervisor starts, restarts, adopts and stops the roles at the right times. Method: its whole loop on a
 made-up machine, with events at given seconds."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import signal

@@ -1,8 +1,6 @@
 """Goal: `up` and `down` act only on their own cluster, with or without systemd, and report why a start failed. Method:
 the commands on a made-up machine."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

@@ -1,8 +1,6 @@
 """Goal: retention, the choice of a restore's source, the schedule and the order of tasks never cost data.
 Method: their pure functions, on made-up backups and objects."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -1,8 +1,6 @@
 """Goal: a node can add to its repository, but destroy nothing, and a full disk or a second password is refused.
 Method: HTTP requests to the master's REST server, over a directory."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import shutil

@@ -1,7 +1,5 @@
 """Requests for certificates: what the cluster's authority signs once they are approved, and how long they are kept."""
 
-from __future__ import annotations
-
 import base64
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """FlowSchemas say whether their level is there, as it comes and goes."""
 
-from __future__ import annotations
-
 from knarr.client.resources import FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS
 from knarr.controllers.access import flow_schema
 

@@ -1,7 +1,5 @@
 """Goal: an aggregated ClusterRole has the rules of those it selects. Method: the plans for given views."""
 
-from __future__ import annotations
-
 from knarr.client.resources import (
     CLUSTER_ROLES,
 )

@@ -1,7 +1,5 @@
 """Secrets for the tokens of ServiceAccounts. Method: plain dicts; the server's answers come from a table."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """The ClusterTrustBundle of the API server's CAs, and the deletion of old PodCertificateRequests."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal: dependents are deleted with their owners, and never otherwise. Method: the plans for given views."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Goal: new namespaces get their defaults, and deleted ones are emptied. Method: the plans for given views."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Pods and ResourceClaims for the tests of the device controllers. A real server accepts them too."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from knarr.client.protocol import Object

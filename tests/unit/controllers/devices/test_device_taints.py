@@ -1,7 +1,5 @@
 """Goal: a device's NoExecute taint evicts exactly the pods that no longer tolerate it, and a rule reports that."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

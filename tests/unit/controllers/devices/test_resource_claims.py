@@ -1,7 +1,5 @@
 """Goal: a pod gets one claim for each template, and a claim keeps its devices exactly as long as a pod may use them."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client.protocol import Object
 from knarr.client.resources import NAMESPACES, PODS, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS

@@ -1,8 +1,6 @@
 """PodDisruptionBudget: how many evictions it allows for given pods, and a check that the controller settles and
 stops writing."""
 
-from __future__ import annotations
-
 import random
 from datetime import timedelta
 from typing import Any

@@ -6,8 +6,6 @@ because no budget could prevent that. A pod needs a second to get ready, and a h
 for which an eviction counts. Faults are put in to show that the property can fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Goal: a silent node is detected in time. Method: the plans for given views."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from datetime import timedelta

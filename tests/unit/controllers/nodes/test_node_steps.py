@@ -1,8 +1,6 @@
 """Goal: each condition of the controllers for nodes, budgets and load balancers decides what it should. Method: objects
 that need no write, of which each case changes a few fields."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,8 +1,6 @@
 """Nodes that fall silent, one or a whole zone, and the pods on them. Method: controllers over plain dicts, with a clock
 that jumps; a node that is well sends a heartbeat at each step."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any

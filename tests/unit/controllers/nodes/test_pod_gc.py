@@ -1,7 +1,5 @@
 """Goal: terminated and orphaned pods are deleted. Method: the plans for given views."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal: a node's runtimes get RuntimeClasses, and users can have their own. Method: the controller in a small world."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from knarr.client.resources import NODES, RUNTIME_CLASSES

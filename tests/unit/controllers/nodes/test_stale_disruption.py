@@ -1,8 +1,6 @@
 """Goal: a pod that outlives its eviction loses the condition DisruptionTarget, and no other pod does. Method: the
 controller over plain dicts, with a clock that jumps."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

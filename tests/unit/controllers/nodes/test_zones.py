@@ -1,7 +1,5 @@
 """Goal: counting the nodes of all zones takes a bounded share of the controllers' time. Method: given times."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

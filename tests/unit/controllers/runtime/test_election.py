@@ -1,8 +1,6 @@
 """Goal: at most one candidate holds a Lease, and another takes over as early as is safe, also with a substitute Lease.
 Method: a server of Leases in memory, in skipped time."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from unittest.mock import AsyncMock, Mock

@@ -1,8 +1,6 @@
 """Goal: one bad object costs only itself, and gets an Event. Method: a cluster in this process, with a controller that
 fails in a different way for each object, and a custom kind that cannot be listed."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import datetime
 from pathlib import Path

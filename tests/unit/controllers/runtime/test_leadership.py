@@ -1,8 +1,6 @@
 """Goal: controllers act only while the server on their host leads, and only after their views have seen everything
 that earlier leaders wrote. Method: a server with scripted responses, and simulated revisions."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -1,8 +1,6 @@
 """Goal: the controllers' process keeps its tokens valid, serves its metrics, and finds the server's kinds. Method:
 fakes of the server, in skipped time."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime, timedelta
 from unittest.mock import AsyncMock, Mock

@@ -1,8 +1,6 @@
 """Goal: a work queue gives each key to one worker at a time, serves namespaces in turn, and backs off; a backlog is
 released in turns. Method: skipped time."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

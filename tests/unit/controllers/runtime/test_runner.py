@@ -1,8 +1,6 @@
 """Goal: the runner and the event recorder send the right requests, and handle errors correctly. Method: a client
 with prepared responses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

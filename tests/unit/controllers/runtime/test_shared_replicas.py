@@ -1,7 +1,5 @@
 """Goal: in the controllers' view, replicas add no texts of their own. Method: counts the texts that a view keeps."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

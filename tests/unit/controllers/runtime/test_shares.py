@@ -1,7 +1,5 @@
 """Goal: one namespace cannot keep the controllers from the others. Method: queues and runners with made-up keys."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,8 +1,6 @@
 """Goal: a new leader handles recent changes first, and misses no key. Method: a runner over a filled view, and the
 background requests of a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from datetime import datetime

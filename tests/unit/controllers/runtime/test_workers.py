@@ -1,8 +1,6 @@
 """Goal: the runner retries, postpones and reports each outcome of a reconcile as its module says. Method: real views
 and a scripted client, in skipped time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager

@@ -1,8 +1,6 @@
 """Goal: each LoadBalancer Service gets one address of the pool and keeps it, and few nodes may hold that. Method: the
 controller over plain dicts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

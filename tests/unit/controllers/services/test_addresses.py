@@ -1,7 +1,5 @@
 """Ranges of Services, and the IPAddress of each Service."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

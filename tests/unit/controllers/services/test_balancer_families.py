@@ -1,8 +1,6 @@
 """Goal: a load balancer gets addresses of its own families, from the nodes or from the pool, or says why not. Method:
 the controller over plain dicts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal: Endpoints and EndpointSlices follow Services and pods. Method: the plans for given views."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

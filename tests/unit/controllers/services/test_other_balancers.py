@@ -1,7 +1,5 @@
 """Goal: the built-in load balancer never fights another controller. Method: the controller over plain dicts."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: a Service of type LoadBalancer gets the nodes' addresses, or says why not, and then nothing is written. Method:
 the controller over plain dicts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

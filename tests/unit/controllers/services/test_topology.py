@@ -1,7 +1,5 @@
 """Topology-aware routing: which zone each endpoint serves, and when there are no hints."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: a CSI volume is attached where its pods are, never to two nodes if it is exclusive, and never detached while
 a working node uses it. Method: the controllers on plain dicts; the test plays attacher and nodes."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

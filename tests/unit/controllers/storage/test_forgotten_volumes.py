@@ -1,8 +1,6 @@
 """Goal: after a restore no claim starts empty beside its earlier directory, and no other claim is kept waiting. Method:
 the storage controllers on plain dicts, with the agents' own reports of their volumes."""
 
-from __future__ import annotations
-
 import copy
 from datetime import timedelta
 

@@ -1,8 +1,6 @@
 """Goal: the provisioner of `local-path` removes a folder exactly when its policy says so, in whatever order the
 objects are deleted, and leaves no claim waiting. Method: all storage controllers together on plain dicts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

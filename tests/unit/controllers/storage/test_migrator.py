@@ -1,8 +1,6 @@
 """A StorageVersionMigration rewrites every object, loses no write, and only then shortens a CRD's storedVersions.
 Failures are played on plain dicts, and the rest on a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

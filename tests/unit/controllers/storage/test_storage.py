@@ -1,8 +1,6 @@
 """Goal: claims get volumes, volumes are deleted with their claims, and nothing is lost that is still in use. Method:
 all storage controllers together on plain dicts; the test acts as the scheduler."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 from typing import Any

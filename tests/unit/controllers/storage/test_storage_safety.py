@@ -5,8 +5,6 @@ classes and nodes come and go in an order that a seed chooses, and the test also
 whose writes have lost their revisions shows that each property can fail.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from datetime import datetime

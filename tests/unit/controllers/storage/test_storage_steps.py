@@ -1,8 +1,6 @@
 """Goal: each condition of the storage controllers decides what it should. Method: a claim, a volume, a class, a node
 and a pod that need no write; each case changes a few fields, and names the writes and Events of one reconcile."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.controllers.storage import attach_detach, local_path, persistentvolume_binder
 from knarr.controllers.storage._rows import BIND_COMPLETED, PROVISIONED_BY, PROVISIONER, SELECTED_NODE

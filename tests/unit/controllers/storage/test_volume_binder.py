@@ -1,8 +1,6 @@
 """Goal: the binder decides as Kubernetes' does, in each branch, and without a periodic resync. Method: all storage
 controllers together on plain dicts; the test acts as the user, the scheduler and other provisioners."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import ANY
 

@@ -1,8 +1,6 @@
 """HorizontalPodAutoscaler: what usage asks for, how fast it goes there, and what it says of it. Method: a fixed clock;
 what the API answers to the controller's questions comes from a few plain values."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 from urllib.parse import unquote

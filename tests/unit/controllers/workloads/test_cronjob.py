@@ -2,8 +2,6 @@
 crontab(5) and Kubernetes' own parser agree on; a table of decisions on plain dicts; and a check that nothing is
 written between two times."""
 
-from __future__ import annotations
-
 import random
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -5,8 +5,6 @@ more, each matching node must have exactly one pod with the newest template, and
 not write anything.
 """
 
-from __future__ import annotations
-
 import random
 from datetime import timedelta
 from typing import Any

@@ -6,9 +6,8 @@ of pods, all with the newest template, and the next reconcile must not write any
 hold at every step.
 """
 
-from __future__ import annotations
-
 import random
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -155,8 +154,6 @@ def test_recreate_waits_for_the_old_pods() -> None:
 
 
 def test_a_missed_deadline_is_said() -> None:
-    from datetime import timedelta
-
     w = world()
     w.put(DEPLOYMENTS, body(1, progressDeadlineSeconds=60))
     w.settle()

@@ -1,8 +1,6 @@
 """Goal: each branch of a Deployment's reconcile decides as Kubernetes does. Method: ReplicaSets with a given size and
 status, one reconcile, and a look at the result."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

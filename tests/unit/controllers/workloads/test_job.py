@@ -2,8 +2,6 @@
 once. Method: a table of decisions on plain dicts, and a check that a Job finishes and the controller then stops
 writing, whatever fails in between."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from datetime import timedelta

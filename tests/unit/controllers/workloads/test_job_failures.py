@@ -1,8 +1,6 @@
 """Goal: a Job waits, gives up and counts like Kubernetes when pods fail, disappear or change their outcome, and when
 writes are refused. Method: pods with prepared statuses in a simulated cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Any

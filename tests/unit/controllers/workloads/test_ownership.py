@@ -1,8 +1,6 @@
 """Goal: a workload adopts nothing once it is deleted, and objects of other namespaces cannot steer it. Method: each
 controller over plain dicts, with a view that is behind the server."""
 
-from __future__ import annotations
-
 import pytest
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import DAEMON_SETS, DEPLOYMENTS, JOBS, NODES, PODS, REPLICA_SETS, STATEFUL_SETS

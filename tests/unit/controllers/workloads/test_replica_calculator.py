@@ -1,8 +1,6 @@
 """Goal: pods that start, end or lack metrics only damp an autoscaler. Method: pods that request 100m, with a target of
 half of that."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -4,8 +4,6 @@ writing.
 Every test runs for both, because they share their reconcile. Only the resource and the form of the selector differ.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ in the middle of other changes. Pods never fail by themselves here, so every los
 images never get ready, and deleted pods may stay for long. The limits are checked after every write.
 """
 
-from __future__ import annotations
-
 import math
 from datetime import timedelta
 from typing import Any, NamedTuple

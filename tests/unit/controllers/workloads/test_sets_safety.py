@@ -2,8 +2,6 @@
 fail, and users change their minds. Each seed is one history. A fault is put in for each property, to show that it can
 fail."""
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable

@@ -5,8 +5,6 @@ each ordinal, all except those below the partition must have the newest template
 write anything.
 """
 
-from __future__ import annotations
-
 import random
 from datetime import timedelta
 from typing import Any

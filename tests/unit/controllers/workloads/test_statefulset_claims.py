@@ -1,8 +1,6 @@
 """The claims of a StatefulSet: when they are created, and which owners they get, since an owner takes their data with
 it. Each test brings a simulated cluster into one situation. It has no garbage collector, so the owners can be read."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

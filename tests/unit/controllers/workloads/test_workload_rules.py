@@ -1,7 +1,5 @@
 """Goal: each term of the workloads' small rules has its effect. Method: rows with few fields, one changed at a time."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: each condition of the workload controllers decides what it should. Method: a workload that has come to rest;
 each case changes a few fields, and names the writes, Events and reports of one reconcile."""
 
-from __future__ import annotations
-
 from collections import Counter
 from datetime import timedelta
 from functools import cache

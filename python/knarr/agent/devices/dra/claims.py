@@ -1,7 +1,5 @@
 """Data types for ResourceClaims. Decides whether a pod may use a claim, and which devices a container gets. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple

@@ -3,8 +3,6 @@
 If a driver stays disconnected, its ResourceSlices are deleted, so that no more pods are scheduled onto its devices.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The health of devices, as one instance of a driver reports it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from typing import NamedTuple

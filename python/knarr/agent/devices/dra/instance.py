@@ -1,7 +1,5 @@
 """The connection to one instance of a DRA driver. A driver has two instances during its rolling update."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Collection

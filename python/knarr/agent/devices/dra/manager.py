@@ -7,8 +7,6 @@ Drivers must accept a repeated call, so a new agent just repeats the step. Each 
 calls. So if a driver hangs, only the pods whose claims use that driver are delayed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Iterator

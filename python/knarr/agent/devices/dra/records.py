@@ -1,7 +1,5 @@
 """Saves each claim in a file before any driver is called. The file stays until the claim is fully unprepared."""
 
-from __future__ import annotations
-
 import json
 import logging
 from contextlib import suppress

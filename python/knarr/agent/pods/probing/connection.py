@@ -1,7 +1,5 @@
 """The connection of an HTTP probe. It reads a bounded number of bytes, and keeps them even after a connection reset."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, cast

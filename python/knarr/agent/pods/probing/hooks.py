@@ -1,7 +1,5 @@
 """postStart and preStop: exec, httpGet, tcpSocket and sleep. Source: pkg/kubelet/lifecycle/handlers.go."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

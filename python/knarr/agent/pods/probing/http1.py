@@ -3,8 +3,6 @@
 Source: Go 1.26, net/http (ReadResponse, readTransfer) and net/textproto.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

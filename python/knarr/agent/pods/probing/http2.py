@@ -4,8 +4,6 @@ Only the status and the location are decoded, and the server is told to use no d
 64 KiB is more than a probe reads, so there is no flow control. Source: RFC 9113 and RFC 7541.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from functools import cache

@@ -3,8 +3,6 @@
 Source: Kubernetes, pkg/probe/http; Go 1.26, net/http (Client) and net/url.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 import string

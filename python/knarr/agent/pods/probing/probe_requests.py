@@ -1,7 +1,5 @@
 """Shared code for the requests of probes and lifecycle hooks, and the two simple probes: TCP and gRPC health."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket
@@ -11,12 +9,17 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+lazy import grpc
+lazy import grpc.aio
+lazy from google.protobuf.wrappers_pb2 import Int32Value, StringValue
+
 from knarr.kits.api_level import API_LEVEL
 
 from ...pools import threads
 from ...runtime import ExecResult
 from .connection import RESPONSE_BYTES_MAX
 from .timeouts import probe_timeout
+lazy from ...runtime.grpc import to_runtime_error
 
 if TYPE_CHECKING:
     from .. import v1
@@ -119,12 +122,6 @@ async def tcp_connect(host: str, port: int, seconds: float) -> ProbeResult:
 
 async def grpc_health(host: str, port: int, service: str, seconds: float) -> ProbeResult:
     """Call grpc.health.v1.Health/Check. The probe succeeds if the response's status is SERVING."""
-    import grpc
-    import grpc.aio
-    from google.protobuf.wrappers_pb2 import Int32Value, StringValue
-
-    from ...runtime.grpc import to_runtime_error
-
     address = join_host_port(host, port)
     options = [
         ("grpc.enable_http_proxy", 0),

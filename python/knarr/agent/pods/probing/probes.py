@@ -7,8 +7,6 @@ are always a period apart. Liveness and readiness probes wait for the startup pr
 Kubernetes, pkg/kubelet/prober/worker.go, pkg/probe.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

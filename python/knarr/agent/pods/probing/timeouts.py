@@ -1,7 +1,5 @@
 """The timeout of a probe. It does not count the time during which the agent itself is stalled."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

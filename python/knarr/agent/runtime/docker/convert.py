@@ -5,8 +5,6 @@ PID namespace if they share processes. Values that Docker has no field for, such
 Source: Docker Engine API 1.41, ContainerCreate and ContainerInspect; Kubernetes 1.23, pkg/kubelet/dockershim.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

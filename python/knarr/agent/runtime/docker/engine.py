@@ -1,7 +1,5 @@
 """Calls Docker Engine's HTTP API over its socket. Source: Docker Engine API 1.41 (Docker 20.10)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -11,16 +9,16 @@ import tomllib
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote, urlencode
+
+lazy import aiohttp
+lazy from yarl import URL
 
 from knarr.kits.patience import patient_timeout
 
 from .. import RuntimeCallError
 from ..disk import flush_images
-
-if TYPE_CHECKING:
-    import aiohttp
 
 SOCKET = "unix:///var/run/docker.sock"
 CONTAINERD_CONFIG = Path("/etc/containerd/config.toml")
@@ -77,9 +75,6 @@ class Engine:
     ) -> AsyncIterator[bytes]:
         """Yield the response's body in chunks. `body` is a JSON value or an iterator of bytes. The call fails if the
         Engine sends nothing for `stall_seconds`."""
-        import aiohttp
-        from yarl import URL
-
         if self._session is None:
             # Open a new connection for each call, because the Engine may close idle connections at any time.
             connector = aiohttp.UnixConnector(self.path, limit=0, force_close=True)

@@ -4,8 +4,6 @@ Source: CNI specification 0.4.0: a plugin is a program that gets its configurati
 the environment. Each plugin gets the result of the previous plugin.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ pulled.json       their ids. Only these images are removed when the disk is full
 pulled-tags.json  the digest that the registry gave for each tag, with the image's id
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs Docker's pulls, and follows their progress."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -4,8 +4,6 @@ Only containers with this runtime's label are seen, stopped or removed. An image
 pulled or built it. So the node never removes such an image to free disk space.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -6,8 +6,6 @@
 Every URL works once. Source: Kubernetes, pkg/kubelet/cri/streaming/remotecommand and portforward.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

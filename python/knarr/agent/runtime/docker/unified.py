@@ -1,7 +1,5 @@
 """Applies the cgroup v2 settings that Docker's API has no field for, such as memory.oom.group."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

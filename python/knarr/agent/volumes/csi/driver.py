@@ -1,7 +1,5 @@
 """A CSI driver, as the node knows it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -10,6 +8,7 @@ from typing import Any
 from knarr.kits.shares import FairSlots
 
 from ...pools import slots
+lazy from . import grpc_calls
 
 CALL_SECONDS = 120.0
 CALLS_SHARE = 32
@@ -17,8 +16,6 @@ CALLS_SHARE = 32
 
 async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: float = CALL_SECONDS) -> dict[str, Any]:
     """Call a method of the .proto files in `_messages`. Raises DriverError."""
-    from . import grpc_calls
-
     return await grpc_calls.call(socket, method, request, seconds)
 
 

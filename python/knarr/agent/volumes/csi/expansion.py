@@ -7,8 +7,6 @@ Older resizers set no such status; then only the capacities differ. Source:
 pkg/volume/util/operationexecutor/node_expander.go.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The gRPC calls to a driver. Requests and responses are dicts with the field names of the .proto files."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path

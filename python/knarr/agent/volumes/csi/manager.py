@@ -8,8 +8,6 @@ or the driver dies at any point.
 Source: pkg/kubelet/volumemanager, pkg/volume/csi.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress

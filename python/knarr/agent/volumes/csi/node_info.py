@@ -3,8 +3,6 @@
 Source: pkg/volume/csi/nodeinfomanager.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from contextlib import suppress

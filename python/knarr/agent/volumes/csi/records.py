@@ -11,8 +11,6 @@ The layout is kubelet's. Below the root, which drivers know as /var/lib/kubelet:
 Nothing here removes a non-empty directory, because it may hold a volume's data. All functions block.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

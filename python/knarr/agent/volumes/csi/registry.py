@@ -3,8 +3,6 @@
 Source: pkg/kubelet/pluginmanager, pkg/volume/csi/csi_plugin.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

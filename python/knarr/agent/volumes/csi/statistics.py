@@ -1,7 +1,5 @@
 """How full a CSI volume is, with the field names of kubelet's stats summary."""
 
-from __future__ import annotations
-
 import logging
 
 from ..errors import DriverError

@@ -3,8 +3,6 @@
 Source: pkg/volume/csi/{csi_mounter,csi_block,csi_attacher}.go.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import time

@@ -1,12 +1,13 @@
 """CertificateSigningRequest: asks a signer for a certificate, and records the approval and the result."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections import Counter, defaultdict, deque
 from datetime import UTC, datetime
 from typing import Final
+
+lazy from cryptography import x509
+lazy from cryptography.exceptions import UnsupportedAlgorithm
 
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, steps
 from knarr.declare.kind import status
@@ -27,6 +28,7 @@ from knarr.declare.rules import (
 )
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
+lazy from knarr.kits.crypto.certificates import load_single_request
 
 _USAGES: Final = (
     "any",
@@ -115,10 +117,6 @@ def _complete_conditions(request: Object, new: Object, old: Object | None) -> Ob
 
 def _validate_csr_signature(request: Object, new: Object, old: Object | None) -> list[Object]:
     """Check that the CSR parses and is signed by its own key. The gateway checks who may request its subject."""
-    from cryptography.exceptions import UnsupportedAlgorithm
-
-    from knarr.kits.crypto.certificates import load_single_request
-
     encoded = new["spec"].get("request")
     try:
         if load_single_request(base64.b64decode(encoded or "")).is_signature_valid:
@@ -131,8 +129,6 @@ def _validate_csr_signature(request: Object, new: Object, old: Object | None) ->
 
 def _certificate_error(encoded: str | None) -> str:
     """Return why `status.certificate` is not a list of PEM certificates, or "" if it is valid or unset."""
-    from cryptography import x509
-
     if not encoded:
         return ""
     pem = base64.b64decode(encoded)

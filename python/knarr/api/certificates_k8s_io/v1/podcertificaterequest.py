@@ -1,11 +1,12 @@
 """PodCertificateRequest: a node asks a signer for a pod's certificate. The gateway checks who may sign."""
 
-from __future__ import annotations
-
 import base64
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final
+
+lazy from cryptography import x509
+lazy from cryptography.exceptions import UnsupportedAlgorithm
 
 from knarr.api._shared.conditions import CONDITIONS
 from knarr.declare import NAME, Column, Kind, Selectable, set_to, steps
@@ -56,9 +57,6 @@ _STATUS = first(
 
 def _validate_signature(request: Object, new: Object, old: Object | None) -> list[Object]:
     """Check that the sender has the private key. The rules have already limited the key's type and size."""
-    from cryptography import x509
-    from cryptography.exceptions import UnsupportedAlgorithm
-
     with suppress(ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
         if x509.load_der_x509_csr(base64.b64decode(new["spec"]["stubPKCS10Request"])).is_signature_valid:
             return []

@@ -4,8 +4,6 @@ The sender must be allowed to create `certificatesigningrequests/nodeclient`, or
 name. No default binding grants either. Source: kubernetes `pkg/controller/certificates/approver/sarapprove.go`.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: kubernetes `pkg/apis/certificates/helpers.go`, `pkg/controller/certificates/{signer,authority}`.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Sequence
 from datetime import datetime, timedelta

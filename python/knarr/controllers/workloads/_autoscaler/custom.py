@@ -3,8 +3,6 @@
 Source: kubernetes `pkg/controller/podautoscaler/{replica_calculator.go,metrics/client.go}`, metrics `pkg/client`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The history is lost when the controllers restart. The current size then counts a
 Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`, normalizeDesiredReplicas.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field

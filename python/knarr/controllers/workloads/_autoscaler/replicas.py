@@ -7,8 +7,6 @@ When scaling up, pods that are starting or lack metrics count as idle. When scal
 as fully used. If that reverses the direction, the size stays the same.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

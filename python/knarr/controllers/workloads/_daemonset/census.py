@@ -5,8 +5,6 @@ replacement in a rollout. Settled nodes are only counted. The other nodes that h
 each reconcile examines them.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections import Counter

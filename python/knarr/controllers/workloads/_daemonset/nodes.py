@@ -4,8 +4,6 @@ The scheduler binds the pods. Each pod requires one node by name, and tolerates 
 Source: kubernetes `pkg/controller/daemon/{daemon_controller.go,util/daemonset_util.go}`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Any, Final
 

@@ -4,8 +4,6 @@
 Source: kubernetes `pkg/controller/daemon/update.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -6,8 +6,6 @@ Unlike in Kubernetes, a rollout continues after a Deployment is scaled to the si
 the Recreate strategy waits until each old set's status reflects the scale-down to 0.
 """
 
-from __future__ import annotations
-
 import math
 from datetime import datetime
 from functools import lru_cache

@@ -3,8 +3,6 @@
 Source: kubernetes `pkg/controller/deployment/{sync,progress}.go`, `util/deployment_util.go`.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final
 

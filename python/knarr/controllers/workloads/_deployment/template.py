@@ -1,7 +1,5 @@
 """Compares the pod templates of a Deployment and its ReplicaSets."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from knarr.kits.text.quantity import quantity

@@ -3,8 +3,6 @@
 Source: kubernetes `pkg/controller/job/backoff_utils.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

@@ -11,8 +11,6 @@ For an indexed Job, a success is recorded by its index and needs no uid. Source:
 `pkg/controller/job/job_controller.go`, trackJobStatusAndRemoveFinalizers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from datetime import datetime

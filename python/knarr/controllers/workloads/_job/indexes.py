@@ -4,8 +4,6 @@ A Job with 100,000 indexes has only a few intervals, so these functions do not l
 to.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 from itertools import chain

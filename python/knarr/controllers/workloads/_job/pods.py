@@ -1,7 +1,5 @@
 """The rows that the Job controller reads, and the pods that it creates."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object

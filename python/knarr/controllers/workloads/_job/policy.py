@@ -1,8 +1,6 @@
 """The policies that end a Job early. Source: kubernetes `pkg/controller/job/pod_failure_policy.go`,
 `success_policy.go`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 

@@ -5,8 +5,6 @@ much memory. So a pod that has restarts is read from the server each time it cha
 `pkg/controller/job/job_controller.go`, pastBackoffLimitOnFailure.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

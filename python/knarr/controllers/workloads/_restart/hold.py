@@ -4,8 +4,6 @@ An apply may write the workload before its ConfigMap. Pods that start in between
 need a second rollout. The delay also gives the restart controller time to put back an annotation that `replace` drops.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Final

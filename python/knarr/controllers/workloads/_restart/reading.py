@@ -3,8 +3,6 @@
 The views hold only each source's revision, which shows when the source must be read again.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final, NamedTuple

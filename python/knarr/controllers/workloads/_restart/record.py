@@ -7,8 +7,6 @@ Each record has its own random HMAC key, so equal values give different digests 
 on no other key of the cluster. So a record stays valid when it is restored from a snapshot together with its objects.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

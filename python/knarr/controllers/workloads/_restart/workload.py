@@ -1,7 +1,5 @@
 """What a restart needs to know of a Deployment, StatefulSet or DaemonSet."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from typing import Any, Final, Protocol

@@ -6,8 +6,6 @@ set, or with a pod that is scaled down, that set or pod becomes its owner, and t
 Source: kubernetes `pkg/controller/statefulset/{stateful_pod_control,stateful_set_utils}.go`.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 from knarr.client.errors import ApiError

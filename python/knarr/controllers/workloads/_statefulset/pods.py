@@ -6,8 +6,6 @@ An adopted pod counts even if it lacks the volumes of its claims, and the next u
 retries a change of the pod that the API rejects.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from itertools import islice

@@ -6,8 +6,6 @@ applied last. Server-side, it sends the file, and the server compares.
 Source: kubectl `pkg/cmd/apply/apply.go`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -45,6 +43,7 @@ from knarr.kubectl.resource.mutation import (
     with_source,
 )
 from knarr.kubectl.session import Object, Place, Session
+lazy from knarr.kubectl.apply.atomic import apply_atomically
 
 _DELETE_TIMEOUT_SECONDS: Final = 300.0  # how long --force waits for a deletion, in seconds
 _ATOMIC: Final = Flag("atomic", "Check first, wait until it works, and take it all back if it does not.", default=False)
@@ -110,8 +109,6 @@ def _print_objects(session: Session, results: list[Object]) -> None:
 def _run_atomically(
     session: Session, items: list[Item], errors: list[Exception], params: Mapping[str, str], kinds: list[Any]
 ) -> None:
-    from knarr.kubectl.apply.atomic import apply_atomically
-
     raise_all(errors)
     places = set()
     for item in items:

@@ -1,7 +1,5 @@
 """kubectl apply edit-last-applied: edits the last-applied annotation."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.codec import json_loads

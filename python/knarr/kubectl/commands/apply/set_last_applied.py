@@ -1,7 +1,5 @@
 """kubectl apply set-last-applied: sets the last-applied annotation from files, and changes nothing else."""
 
-from __future__ import annotations
-
 from knarr.client.errors import ApiError, NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError

@@ -1,7 +1,5 @@
 """kubectl apply view-last-applied: prints what was applied last."""
 
-from __future__ import annotations
-
 from knarr.codec import json_dumps, json_loads, yaml_dump
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError

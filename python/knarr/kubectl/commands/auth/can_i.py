@@ -1,7 +1,5 @@
 """kubectl auth can-i"""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -1,7 +1,5 @@
 """kubectl auth reconcile"""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.errors import AlreadyExists, Conflict, NotFound

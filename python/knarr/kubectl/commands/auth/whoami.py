@@ -1,7 +1,5 @@
 """kubectl auth whoami"""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.errors import Forbidden, NotFound

@@ -1,7 +1,5 @@
 """kubectl cluster-info: the addresses of the control plane and of the cluster's services."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kubectl.command import Command

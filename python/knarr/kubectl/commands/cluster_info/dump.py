@@ -1,7 +1,5 @@
 """kubectl cluster-info dump: everything that helps to diagnose a cluster, including the logs of its pods."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stdout

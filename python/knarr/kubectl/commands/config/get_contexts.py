@@ -1,7 +1,5 @@
 """kubectl config get-contexts"""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError, raise_all

@@ -1,7 +1,5 @@
 """kubectl config set"""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from knarr.kubectl.command import Command

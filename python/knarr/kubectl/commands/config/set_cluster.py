@@ -1,7 +1,5 @@
 """kubectl config set-cluster"""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.config.files import Kubeconfigs, certificate_fields, check_embeddable
 from knarr.kubectl.errors import CommandError, UsageError

@@ -1,7 +1,5 @@
 """kubectl config set-context"""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kubectl.command import Command

@@ -1,7 +1,5 @@
 """kubectl config set-credentials"""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """kubectl config unset"""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.config import properties
 from knarr.kubectl.config.files import Kubeconfigs

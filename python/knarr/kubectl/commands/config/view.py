@@ -1,7 +1,5 @@
 """kubectl config view"""
 
-from __future__ import annotations
-
 import base64
 from typing import Final
 

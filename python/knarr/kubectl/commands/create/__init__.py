@@ -1,7 +1,5 @@
 """kubectl create: creates objects from files. Its subcommands build objects from flags instead."""
 
-from __future__ import annotations
-
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all

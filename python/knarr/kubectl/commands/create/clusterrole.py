@@ -1,7 +1,5 @@
 """kubectl create clusterrole: for resources, for URLs, or composed of other cluster roles."""
 
-from __future__ import annotations
-
 from knarr.client.resources import CLUSTER_ROLES
 from knarr.kubectl.auth.rules import (
     ROLE,

@@ -1,7 +1,5 @@
 """kubectl create configmap."""
 
-from __future__ import annotations
-
 import base64
 
 from knarr.client.resources import CONFIG_MAPS

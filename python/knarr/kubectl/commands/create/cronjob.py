@@ -1,7 +1,5 @@
 """kubectl create cronjob."""
 
-from __future__ import annotations
-
 from knarr.client.resources import CRON_JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line

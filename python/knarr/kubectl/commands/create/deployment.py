@@ -1,7 +1,5 @@
 """kubectl create deployment: one container for each image."""
 
-from __future__ import annotations
-
 from knarr.client.resources import DEPLOYMENTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError

@@ -1,7 +1,5 @@
 """kubectl create ingress."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """kubectl create job: from an image, or from the template of a CronJob."""
 
-from __future__ import annotations
-
 from knarr.client.resources import JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError

@@ -1,7 +1,5 @@
 """kubectl create namespace."""
 
-from __future__ import annotations
-
 from knarr.client.resources import NAMESPACES
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Line

@@ -1,7 +1,5 @@
 """kubectl create poddisruptionbudget."""
 
-from __future__ import annotations
-
 import re
 
 from knarr.client.resources import POD_DISRUPTION_BUDGETS

@@ -1,7 +1,5 @@
 """kubectl create priorityclass."""
 
-from __future__ import annotations
-
 from knarr.client.resources import PRIORITY_CLASSES
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line

@@ -1,7 +1,5 @@
 """kubectl create quota."""
 
-from __future__ import annotations
-
 from knarr.client.resources import RESOURCE_QUOTAS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError

@@ -1,7 +1,5 @@
 """kubectl create role."""
 
-from __future__ import annotations
-
 from knarr.client.resources import ROLES
 from knarr.kubectl.auth.rules import ROLE, build_policy_rules, targets_from_flags, validate_verbs, verbs_from_flags
 from knarr.kubectl.command import Command

@@ -1,7 +1,5 @@
 """kubectl create rolebinding."""
 
-from __future__ import annotations
-
 from knarr.client.resources import ROLE_BINDINGS
 from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects_from_flags
 from knarr.kubectl.command import Command

@@ -1,7 +1,5 @@
 """kubectl create serviceaccount."""
 
-from __future__ import annotations
-
 from knarr.client.resources import SERVICE_ACCOUNTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Line

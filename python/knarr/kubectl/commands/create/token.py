@@ -1,7 +1,5 @@
 """kubectl create token: prints a new token of a service account."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

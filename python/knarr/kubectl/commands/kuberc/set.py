@@ -1,7 +1,5 @@
 """kubectl kuberc set"""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.kubectl import kuberc

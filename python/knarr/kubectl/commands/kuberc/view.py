@@ -1,7 +1,5 @@
 """kubectl kuberc view"""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from typing import Final

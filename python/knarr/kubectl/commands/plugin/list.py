@@ -1,7 +1,5 @@
 """kubectl plugin list"""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

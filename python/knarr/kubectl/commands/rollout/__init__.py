@@ -1,7 +1,5 @@
 """kubectl rollout: follows the updates of deployments, daemon sets and stateful sets, and controls them."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 
 from knarr.client.errors import ApiError

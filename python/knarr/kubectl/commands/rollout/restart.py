@@ -1,7 +1,5 @@
 """kubectl rollout restart: replaces all pods, as an update does."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from knarr.conventions.workload_kinds import ROLLOUT_KINDS

@@ -1,7 +1,5 @@
 """kubectl rollout resume."""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.rollout import FLAGS, patch_workloads
 from knarr.kubectl.errors import CommandError

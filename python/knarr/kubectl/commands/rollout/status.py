@@ -1,7 +1,5 @@
 """kubectl rollout status: waits until an update is complete."""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line

@@ -1,7 +1,5 @@
 """kubectl rollout undo: returns to an earlier revision."""
 
-from __future__ import annotations
-
 from knarr.client.errors import ApiError
 from knarr.client.rollouts import undo_patch
 from knarr.kubectl.command import Command

@@ -1,7 +1,5 @@
 """kubectl set env: changes the environment variables of containers, or prints them."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator
@@ -16,6 +14,7 @@ from knarr.kubectl.generators.objects import env_variable
 from knarr.kubectl.resource.update import CONTAINERS, SET_FLAGS, fetch_all, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 from knarr.values import variable
+lazy from knarr.kubectl.describe.containers import resource_amount
 
 #: The kinds whose keys can become variables. Each maps to the valueFrom field that refers to such a key.
 _SOURCES: Final = {"Secret": "secretKeyRef", "ConfigMap": "configMapKeyRef"}
@@ -144,7 +143,6 @@ def _print_variables(session: Session, item: Object, container: Object, env: lis
 def _resolve_value(session: Session, item: Object, container: Object, source: Object) -> str:
     """Resolve a valueFrom. As in kubectl, a fieldRef reads the object itself, not one of its pods. Raises
     ApiError, CommandError."""
-    from knarr.kubectl.describe.containers import resource_amount
 
     def read_key(resource: str, what: str, reference: Object) -> str:
         name, key = reference["name"], reference["key"]

@@ -1,7 +1,5 @@
 """kubectl set image."""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import AggregateError, CommandError, raise_all
 from knarr.kubectl.flags import Line

@@ -1,7 +1,5 @@
 """kubectl set resources."""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line

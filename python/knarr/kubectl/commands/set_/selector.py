@@ -1,7 +1,5 @@
 """kubectl set selector."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from knarr.kubectl.command import Command

@@ -1,7 +1,5 @@
 """kubectl set subject: adds users, groups and service accounts to bindings."""
 
-from __future__ import annotations
-
 from knarr.kubectl.auth.rules import GROUP, SUBJECTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError

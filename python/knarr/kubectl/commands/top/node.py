@@ -1,7 +1,5 @@
 """kubectl top node"""
 
-from __future__ import annotations
-
 from knarr.codec import Quantity
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError

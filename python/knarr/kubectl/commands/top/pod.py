@@ -1,7 +1,5 @@
 """kubectl top pod"""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from knarr.kubectl.command import Command

@@ -1,7 +1,5 @@
 """kubectl create secret: generic, tls, docker-registry."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """kubectl create secret docker-registry: the login for pulling images."""
 
-from __future__ import annotations
-
 import base64
 from typing import Final
 

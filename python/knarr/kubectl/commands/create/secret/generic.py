@@ -1,7 +1,5 @@
 """kubectl create secret generic."""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.create.secret import create_secret
 from knarr.kubectl.flags import Flag, Line

@@ -1,10 +1,9 @@
 """kubectl create secret tls."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from tempfile import NamedTemporaryFile
+lazy import ssl
 
 from knarr.kits.system.bounded_read import read_file
 from knarr.kubectl.command import Command
@@ -34,8 +33,6 @@ def _read(name: str) -> bytes:
 
 def _check_key_pair(certificate: bytes, key: bytes) -> None:
     """Check that the key matches the certificate, because a TLS server needs a matching pair. Raises CommandError."""
-    import ssl
-
     for data, what in ((certificate, "certificate"), (key, "key")):
         if b"-----BEGIN " not in data:
             raise CommandError(f"tls: failed to find any PEM data in {what} input")

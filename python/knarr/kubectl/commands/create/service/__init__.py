@@ -1,7 +1,5 @@
 """kubectl create service: clusterip, nodeport, loadbalancer, externalname."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from knarr.client.resources import SERVICES

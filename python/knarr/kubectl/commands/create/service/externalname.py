@@ -1,7 +1,5 @@
 """kubectl create service externalname."""
 
-from __future__ import annotations
-
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.create.service import TCP, create_service
 from knarr.kubectl.errors import CommandError
