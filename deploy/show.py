@@ -19,9 +19,9 @@ from typing import Any
 
 from knarr import codec
 from knarr.client import ApiError, HttpClient, NotFound, Resource, load_kubeconfig
-from knarr.cluster import images
 from knarr.cluster.config import Config, bracket_ipv6, default_data_dir, load
 from knarr.cluster.refusal import Refusal
+from knarr.images import loading
 
 EXAMPLE = Path(__file__).with_name("examples") / "hello" / "hello.yaml"
 MANAGER = "knarr-up"
@@ -83,7 +83,7 @@ def load_images(config: Config, archive: Path) -> None:
     mark = f"{archive.stat().st_mtime_ns} {archive.stat().st_size}"
     if stamp.exists() and stamp.read_text() == mark:
         return
-    images.load(config, str(archive), (), say)
+    loading.load(config, str(archive), (), say)
     stamp.write_text(mark)
 
 

@@ -15,7 +15,6 @@ from knarr.agent import AgentConfig
 from knarr.agent.config import CRASH_BACKOFF_MAX
 from knarr.agent.events import NodeRecorder
 from knarr.agent.images.pull import ImagePuller
-from knarr.agent.local_volumes import LocalVolumes
 from knarr.agent.log_store.collector import LogCollector
 from knarr.agent.pods.admission import admit
 from knarr.agent.pods.pleg import Pleg
@@ -29,6 +28,7 @@ from knarr.agent.runtime import ContainerSpec, SandboxSpec, cri
 from knarr.agent.runtime.hollow import HollowRuntime
 from knarr.client import NotFound
 from knarr.kits.shares import FairRate
+from knarr.volumes.disk.local_volumes import LocalVolumes
 
 from bench.limits.api import Object, encode
 

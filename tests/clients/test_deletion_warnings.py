@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock
 import pytest
 from knarr import Cluster, kubectl
 from knarr.cli.plan_commands import run as plan_command
-from knarr.client import bin_forecast
 from knarr.kubectl.resource import data_at_stake
+from knarr.volumes import bin_forecast
 
 from tests.support import plans
 from tests.support.polling import DEADLINE_SECONDS

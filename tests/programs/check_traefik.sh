@@ -6,7 +6,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 . deploy/lib.sh
 
-settings=python/knarr/cluster/ingress/settings.py
+settings=python/knarr/ingress/settings.py
 ours=$(sed -n 's/^IMAGE.*:\(v.*\)"$/\1/p' $settings)
 listed=$("$(sh tests/programs/go.sh)" list -m -versions github.com/traefik/traefik/v3)
 releases=$(echo "$listed" | tr ' ' '\n' | grep -E '^v3\.[0-9]+\.[0-9]+$' | sort -V)

@@ -58,7 +58,7 @@ case $#:${1:-} in
 *) usage_error tests/programs/get.sh "expected the name of a program" ;;
 esac
 
-traefik_version() { sed -n 's/^IMAGE.*:v\(.*\)"$/\1/p' python/knarr/cluster/ingress/settings.py; }
+traefik_version() { sed -n 's/^IMAGE.*:v\(.*\)"$/\1/p' python/knarr/ingress/settings.py; }
 
 kubernetes=k8s.io/kubernetes
 conda_package= debian_package= crate=

@@ -28,8 +28,9 @@ from knarr.kits.system.process import SYS_PIDFD_OPEN
 
 # These must not read the environment, the time or the pid while they are imported.
 PACKAGES = (
-    "admission", "agent", "api", "apiserver", "cli", "client", "cluster", "compose", "controllers", "diagnosis",
-    "kubectl", "logs", "network", "plan_engine", "planning", "releasing", "undo",
+    "admission", "agent", "api", "apiserver", "checks", "cli", "client", "cluster", "compose", "controllers",
+    "diagnosis", "images", "ingress", "kubectl", "logs", "manifests", "network", "notifications", "plan_engine",
+    "planning", "releasing", "status", "tenants", "undo", "volumes",
 )  # fmt: skip
 REQUEST_BYTES_MAX = 100_000
 CLONE_NEWUTS = 0x04000000

@@ -12,8 +12,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from knarr.cluster.ingress import gateway_crds
-from knarr.cluster.ingress.settings import IMAGE
+from knarr.ingress import gateway_crds
+from knarr.ingress.settings import IMAGE
 from knarr.kits.oci import Archive, add_file
 from knarr.network.family import IPV4, IPV6
 

@@ -1,10 +1,10 @@
 """What `knarr status` finds, computed in the test's process."""
 
 from knarr.cli.verbs.status import format_status
-from knarr.cluster.status import host_status
-from knarr.cluster.status.sources import Scope
-from knarr.cluster.status.survey import Survey
-from knarr.cluster.status.verdict import judge
+from knarr.status import host_status
+from knarr.status.sources import Scope
+from knarr.status.survey import Survey
+from knarr.status.verdict import judge
 
 
 def status_document(config):

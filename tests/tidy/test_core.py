@@ -83,7 +83,7 @@ IMPORTERS = {
     "sdk/informer.py": "the check of its arguments against the types",
     "apiserver/bootstrap/repair.py": "the machinery's names of objects, to find the deleted ones cheaply",
     "cluster/hosts/restored_store.py": "the objects of a restored store, before a server runs on it",
-    "conventions/volume_backup_states.py": "a view, to read a few fields of thousands of volumes",
+    "volumes/conventions/backup_states.py": "a view, to read a few fields of thousands of volumes",
     "cluster/roles/server_handover.py": "the store's leadership and the gateway's connections at a planned stop",
 }
 

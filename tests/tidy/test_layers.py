@@ -8,6 +8,7 @@ crate with a pure crate's clippy.toml and one line that reads the clock is linte
 import json
 import re
 import subprocess
+import tomllib
 from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -165,6 +166,15 @@ def test_python_modules_do_not_import_each_other_in_a_circle() -> None:
     TopologicalSorter(imports).prepare()
 
 
+def test_every_python_module_has_a_layer() -> None:
+    """import-linter checks this only for the direct children of a package."""
+    contract = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"][0]
+    layers = tuple(f"knarr.{name}." for level in contract["layers"] for name in level.split(" | "))
+    graph = grimp.build_graph("knarr", cache_dir=None)
+    left_out = {name for name in graph.modules if not f"{name}.".startswith(layers)}
+    assert left_out == {"knarr", "knarr.__main__", "knarr.cluster", "knarr.volumes"}
+
+
 def test_only_named_modules_use_the_standard_librarys_http_clients() -> None:
     """pyproject.toml has the contract for other libraries."""
     package = ROOT / "python" / "knarr"
@@ -175,7 +185,7 @@ def test_only_named_modules_use_the_standard_librarys_http_clients() -> None:
     assert users == {
         "apiserver/usage.py",  # the servers of nodes
         "cluster/backup/s3_versions.py",  # the requests to S3 that obstore lacks
-        "cluster/ingress/gateway_crds.py",  # a proxy of Go modules
-        "cluster/notifications/transport.py",  # the receivers of messages and heartbeats
+        "ingress/gateway_crds.py",  # a proxy of Go modules
+        "notifications/transport.py",  # the receivers of messages and heartbeats
         "kubectl/resource/builder.py",  # -f URL: any web server
     }

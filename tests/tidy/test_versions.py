@@ -5,7 +5,7 @@ import re
 import tomllib
 
 import pytest
-from knarr.cluster.ingress.settings import IMAGE as TRAEFIK_IMAGE
+from knarr.ingress.settings import IMAGE as TRAEFIK_IMAGE
 from knarr.kits.api_level import KUBERNETES
 
 from tests.support.doc_examples import users_pages

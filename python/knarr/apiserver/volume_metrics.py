@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 
 from knarr.apiserver.local import ANY_REVISION, Local
 from knarr.client.pages import Query, follow_tokens
-from knarr.conventions.volume_backup_states import PAGE_SIZE, VolumeBackupState, read_page
 from knarr.errors import StatusError
 from knarr.kits.prometheus import Family, Sample, render_text
+from knarr.volumes.conventions.backup_states import PAGE_SIZE, VolumeBackupState, read_page
 
 
 def volume_backup_metrics(local: Local) -> str:

@@ -19,7 +19,7 @@ from typing import Final
 
 from knarr.client.history import Change
 from knarr.conventions import helm
-from knarr.conventions.helm import LOCKING_STATUSES, Record, Release
+from knarr.conventions.helm import LOCKING_STATUSES, HelmRelease, Record
 from knarr.kits.objects import labels_of
 
 DURATION_MAX: Final = timedelta(hours=6)  # the longest that a Helm command is assumed to run
@@ -40,7 +40,7 @@ _ID_COUNT: Final = 16**10
 
 @dataclass(slots=True, eq=False)
 class Command:
-    release: Release
+    release: HelmRelease
     verb: str  # install, upgrade, rollback, uninstall or test
     first: Change  # the write of a release record that identifies the command
     writes: list[Change] = field(default_factory=list)  # the writes of release records, oldest first
@@ -90,12 +90,12 @@ def may_be_by_helm(change: Change) -> bool:
     if change.command or not change.entry or change.category != "edit":
         return False
     item = change.after or change.before
-    return bool(is_helm_itself(change.program) or record_of(change) or helm.release_of(item) or helm.is_hook(item))
+    return bool(is_helm_itself(change.program) or record_of(change) or helm.helm_release_of(item) or helm.is_hook(item))
 
 
 def find_commands(changes: Iterable[Change]) -> list[Command]:
     """The commands that have written the records among these changes, oldest first."""
-    writes: dict[tuple[str, str, Release], list[Change]] = {}
+    writes: dict[tuple[str, str, HelmRelease], list[Change]] = {}
     for change in sorted(filter(may_be_by_helm, changes), key=lambda each: each.revision):
         if record := record_of(change):
             writes.setdefault((change.user, change.program, record.release), []).append(change)
@@ -103,7 +103,7 @@ def find_commands(changes: Iterable[Change]) -> list[Command]:
     return sorted(commands, key=lambda each: each.first.revision)
 
 
-def _split(release: Release, writes: Sequence[Change]) -> list[Command]:
+def _split(release: HelmRelease, writes: Sequence[Change]) -> list[Command]:
     commands: list[Command] = []
     preparation: list[Change] = []
     for index, write in enumerate(writes):
@@ -192,15 +192,15 @@ def candidates(commands: Sequence[Command], change: Change) -> list[Command]:
     if record_of(change):
         return [each for each in near if any(write.revision == change.revision for write in each.writes)]
     item = change.after or change.before
-    release = None if helm.is_hook(item) else helm.release_of(item)
+    release = None if helm.is_hook(item) else helm.helm_release_of(item)
     begun = [each for each in near if each.first.revision < change.revision]
     own = [each for each in begun if each.release == release]
     if own or (release and change.resource != "secrets" and not is_helm_itself(change.program)):
         return own[-1:]
     # The remaining changes are hooks, CRDs, the namespace, and Secrets whose annotations are hidden.
     possible = [each for each in near if _may_write(each, commands, change)]
-    best = max((_release_match_score(each, change) for each in possible), default=None)
-    alike = (each for each in possible if _release_match_score(each, change) == best)
+    best = max((_helm_release_match_score(each, change) for each in possible), default=None)
+    alike = (each for each in possible if _helm_release_match_score(each, change) == best)
     return sorted(alike, key=lambda each: _steps_from_record(each, change))
 
 
@@ -232,7 +232,7 @@ def _may_write(command: Command, commands: Sequence[Command], change: Change) ->
     return not command.has_ended or (is_cleanup and command.distance(change) < _STEP)
 
 
-def _release_match_score(command: Command, change: Change) -> tuple[bool, ...]:
+def _helm_release_match_score(command: Command, change: Change) -> tuple[bool, ...]:
     """How much a changed object looks like a part of the command's release.
 
     Charts usually put the name of the release into a label, and into the names of their objects.

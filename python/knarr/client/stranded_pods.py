@@ -8,8 +8,8 @@ from knarr.client import node_fit
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import NODES
-from knarr.conventions.volume_backups import is_local_path
 from knarr.kits.objects import find_controller, has_ended, is_ready, is_terminating, name_of, namespaced_name
+from knarr.volumes.conventions.backups import is_local_path
 
 
 class Obstacle(NamedTuple):

@@ -38,17 +38,18 @@ from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 from knarr.kits.system.relaunch import is_single_threaded, relaunch, replace_descriptors
 from knarr.kits.text.printing import echo
+lazy from knarr import checks
 lazy from knarr.agent import AgentError, end_lost_node, remove_node
-lazy from knarr.cluster import checks, store_guard
+lazy from knarr.cluster import store_guard
 lazy from knarr.cluster.api import majority
 lazy from knarr.cluster.documents import StartReport
 lazy from knarr.cluster.pki import key_file
 lazy from knarr.cluster.pki.prepare import prepare
-lazy from knarr.cluster.status import pool_change
-lazy from knarr.cluster.status.readiness import await_ready  # loads HTTP and TLS
 lazy from knarr.cluster.supervision import node_netns
 lazy from knarr.cluster.welcome import next_steps
 lazy from knarr.network.remove import remove_network
+lazy from knarr.status import pool_change
+lazy from knarr.status.readiness import await_ready  # loads HTTP and TLS
 
 DOWN_SECONDS_MAX = 90.0 + handover.SECONDS_MAX
 

@@ -23,11 +23,11 @@ from knarr.network.pod_routes.pod_ranges import (
     parse_range,
 )
 from knarr.network.values import ignore_warning, parse_address, parse_each, parse_network
-lazy from knarr.cluster.checks.network import overlapping_routes
+lazy from knarr.checks.network import overlapping_routes
 lazy from knarr.cluster.settings.virtual_settings import addresses_by_flag
 
 if TYPE_CHECKING:
-    from knarr.cluster.status.document import PodRangeShortage
+    from knarr.status.document import PodRangeShortage
 
 NAMESPACE_PATH = f"/api/v1/namespaces/{NAMESPACE}"
 MASTER_HINT, OTHER_RANGE_HINT = "run it on a master", "use another range"

@@ -11,13 +11,13 @@ from subprocess import CalledProcessError
 from typing import Final, NamedTuple
 
 from knarr.cluster.config import Config
-from knarr.cluster.image_builders import builder_images
-from knarr.cluster.image_users import repository_of
 from knarr.cluster.paths import write_private
 from knarr.cluster.refusal import Refusal
 from knarr.compose.build_inputs import dockerfile_of, inputs_digest
 from knarr.compose.builds import Build
 from knarr.containerd import full_name
+from knarr.images.builders import builder_images
+from knarr.images.users import repository_of
 
 _RECORDS_MAX: Final = 200
 _ERRORS: Final = (OSError, ValueError, CalledProcessError, Refusal)

@@ -4,9 +4,9 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from knarr.client.http import HttpClient
-from knarr.conventions.volume_checks import DELETED_PATH, DeletedVolume
 from knarr.kits.text.wording import format_names
 from knarr.releasing.server_checks import NotRead, ask_server
+from knarr.volumes.conventions.checks import DELETED_PATH, DeletedVolume
 
 _WITH_NAMESPACE: Final = "it would start empty, because its namespace was deleted"
 

@@ -16,10 +16,10 @@ from knarr.compose.changed_keys import UNBUILT_TAG
 from knarr.compose.component import Component
 from knarr.compose.waiting import Show
 from knarr.kits.system.presence import exists
-lazy from knarr.cluster.image_builders import Recipe, build_by_content
-lazy from knarr.cluster.images import require_image_store
 lazy from knarr.compose import build_inputs, build_records
 lazy from knarr.compose.build_records import known_image
+lazy from knarr.images.builders import Recipe, build_by_content
+lazy from knarr.images.loading import require_image_store
 
 _ELSEWHERE = "run the command with sudo on a master. Or push the image to a registry, and name only `image`"
 

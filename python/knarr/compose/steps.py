@@ -58,7 +58,7 @@ class Steps:
             stored.create(item)
         self._widen_policy(differences.application.policy, is_in_use=bool(differences.present))
         for item in (item for each in differences.components for item in each.names):
-            if not self._changes_service(item):
+            if not self._belongs_to_other_service(item):
                 stored.write(item)
         for title in differences.stranded:
             self._output.show(title, "down")
@@ -141,12 +141,13 @@ class Steps:
 
         This must happen before its dependents start.
         """
-        for item in filter(self._changes_service, component.names):
+        for item in filter(self._belongs_to_other_service, component.names):
             self._stored.write(item)
 
-    def _changes_service(self, name: Object) -> bool:
-        present = self._differences.present_of(name)
-        return present is not None and service_of(present) != service_of(name)
+    def _belongs_to_other_service(self, wanted: Object) -> bool:
+        """Whether the object exists already, as a part of another Compose service."""
+        present = self._differences.present_of(wanted)
+        return present is not None and service_of(present) != service_of(wanted)
 
     def _stop_job(self, component: Component, job: Object) -> bool:
         if component.title not in self._stopping and at(job, "status", "active"):

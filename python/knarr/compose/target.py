@@ -11,11 +11,11 @@ from knarr.client.http import HttpClient
 from knarr.client.wire import finish
 from knarr.cluster.config import load as load_config
 from knarr.cluster.config import saved_settings
-from knarr.cluster.ingress.settings import is_own
 from knarr.cluster.refusal import Refusal
 from knarr.compose.placement.constraints import HOSTNAME
 from knarr.compose.reader import Project
 from knarr.compose.service import IngressClass, Target
+from knarr.ingress.settings import is_own
 from knarr.kits.objects import name_of
 
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")

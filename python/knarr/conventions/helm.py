@@ -10,7 +10,7 @@ RECORD_SELECTOR: Final = "owner=helm"
 LOCKING_STATUSES: Final = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling")
 
 
-class Release(NamedTuple):
+class HelmRelease(NamedTuple):
     namespace: str
     name: str
 
@@ -21,7 +21,7 @@ class Release(NamedTuple):
 class Record(NamedTuple):
     """One revision of a release."""
 
-    release: Release
+    release: HelmRelease
     version: int
     status: str
 
@@ -35,14 +35,14 @@ def parse_record(item: Object | None) -> Record | None:
         return None
     if name_of(item) != f"sh.helm.release.v1.{name}.v{version}":
         return None
-    return Record(Release(namespace_of(item), name), int(version), labels.get("status", ""))
+    return Record(HelmRelease(namespace_of(item), name), int(version), labels.get("status", ""))
 
 
-def release_of(item: Object | None) -> Release | None:
+def helm_release_of(item: Object | None) -> HelmRelease | None:
     """The release that an object belongs to. None for a hook, because a hook does not name its release."""
     annotations = annotations_of(item)
     name = annotations.get("meta.helm.sh/release-name")
-    return Release(annotations.get("meta.helm.sh/release-namespace", ""), name) if name else None
+    return HelmRelease(annotations.get("meta.helm.sh/release-namespace", ""), name) if name else None
 
 
 def is_hook(item: Object | None) -> bool:

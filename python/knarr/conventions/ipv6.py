@@ -16,7 +16,7 @@ NODE_PREFIX: Final = "knarr.dev/node-cidr-mask-size-ipv6"
 SUPPORT: Final = "knarr.dev/ipv6"
 """An annotation of a Node: `READY`, or the reason why its pods cannot have IPv6. Release 0.4 does not set it."""
 READY: Final = "ready"
-EARLIER_RELEASE: Final = "it runs a release without IPv6"
+EARLIER_VERSION: Final = "it runs a release without IPv6"
 
 NODE_PREFIX_DEFAULT: Final = 64
 _NODE_PREFIX_MAX: Final = 126  # The API server rejects longer prefixes.
@@ -92,7 +92,7 @@ def node_problem(node: Object) -> str:
     annotations = annotations_of(node)
     if is_ready(node) or (SUPPORT not in annotations and _KNARR_NODE not in annotations):
         return ""
-    return annotations.get(SUPPORT) or EARLIER_RELEASE
+    return annotations.get(SUPPORT) or EARLIER_VERSION
 
 
 def slim_node(node: Object) -> dict[str, Any]:

@@ -9,11 +9,11 @@ from knarr.client.http import HttpClient
 from knarr.client.pages import Query, follow_tokens_async
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PERSISTENT_VOLUMES
-from knarr.conventions.volume_backup_states import PAGE_SIZE, VolumeBackupState, read_page, state_of
 from knarr.dashboard.cards import facts, value
 from knarr.dashboard.kinds import validate_path_segment
 from knarr.kits.objects import at
 from knarr.kits.text.timestamps import format_time
+from knarr.volumes.conventions.backup_states import PAGE_SIZE, VolumeBackupState, read_page, state_of
 
 BACKED_UP_KINDS: Final = ("persistentvolumeclaims", "persistentvolumes")
 

@@ -10,9 +10,6 @@ from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.conventions.faults import FaultType, ObjectRef, Severity, ref_of
 from knarr.conventions.pod_claims import claim_names
-from knarr.conventions.volume_backup_states import VolumeBackupState, state_of
-from knarr.conventions.volume_backups import EVERY_ANNOTATION, INTERVAL_NOT_MET, PROVISIONED_BY, describe_request
-from knarr.conventions.volume_verdicts import MISSING, NODE_MISSING, NODE_NOT_READY
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS, workload_kind
 from knarr.diagnosis.claim_data import absent_claim_causes, claim_data_causes
 from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict, has_error
@@ -21,6 +18,9 @@ from knarr.diagnosis.workloads import pods_of
 from knarr.kits.objects import annotations_of, at, name_of, namespace_of
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.wording import command, format_count
+from knarr.volumes.conventions.backup_states import VolumeBackupState, state_of
+from knarr.volumes.conventions.backups import EVERY_ANNOTATION, INTERVAL_NOT_MET, PROVISIONED_BY, describe_request
+from knarr.volumes.conventions.verdicts import MISSING, NODE_MISSING, NODE_NOT_READY
 
 BACKUP_FAILING: Final = FaultType("BackupFailing")
 BACKUP_OVERDUE: Final = FaultType("BackupOverdue", explained_by=("VolumeBackupsStopped", "MasterDown", "NoMajority"))

@@ -1,13 +1,13 @@
-"""Reads the input for conventions/volume_verdicts.py, and turns that module's findings into causes."""
+"""Reads the input for volumes/conventions/verdicts.py, and turns that module's findings into causes."""
 
 from knarr.client.protocol import Object
 from knarr.client.resources import CONFIG_MAPS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
-from knarr.conventions import volume_tasks
 from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.conventions.volume_verdicts import State, VolumeFacts, claim_ref, is_tied_to_nodes, judge_claim
 from knarr.diagnosis.inquiry import Cause, Inquiry
 from knarr.diagnosis.reader import MISSING
 from knarr.kits.objects import at
+from knarr.volumes.conventions import tasks as volume_tasks
+from knarr.volumes.conventions.verdicts import State, VolumeFacts, claim_ref, is_tied_to_nodes, judge_claim
 
 
 async def data_verdict(inquiry: Inquiry, claim: ObjectRef, volume: Object | None) -> tuple[State | None, list[Cause]]:

@@ -15,7 +15,6 @@ from typing import Final, Literal, NamedTuple
 
 from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.conventions.scratch_space import is_scratch_path
-from knarr.conventions.volume_backups import BackupResult, host_of, is_local_path
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS, WORKLOAD_KINDS, workload_kind
 from knarr.diagnosis.sub_paths import sub_path
 from knarr.kits.objects import (
@@ -29,6 +28,7 @@ from knarr.kits.objects import (
     namespace_of,
     uid_of,
 )
+from knarr.volumes.conventions.backups import BackupResult, host_of, is_local_path
 
 Source = Literal["claim", "host", "emptyDir", "ephemeral", "image"]
 ClaimState = Literal["bound", "unbound", "terminating", "absent"]

@@ -5,12 +5,12 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.conventions.faults import FaultType, ref_of
-from knarr.conventions.volume_backups import PROVISIONED_BY
 from knarr.conventions.volume_reports import REPORT_ANSWER, REPORT_REQUEST, UnconfirmedVolume, unconfirmed_volumes
 from knarr.diagnosis.inquiry import Cause, Inquiry
 from knarr.diagnosis.reader import MISSING
 from knarr.kits.objects import annotations_of, at, is_ready, name_of, namespace_of, title
 from knarr.kits.text.wording import command, format_names
+from knarr.volumes.conventions.backups import PROVISIONED_BY
 
 FORGOTTEN: Final = FaultType("ForgottenVolume", "warning")
 HELD: Final = FaultType("EarlierVolumeFound")

@@ -1,7 +1,7 @@
 """The faults of Ingresses, Gateways and their routes, and the checks that need only the object itself.
 
 Other faults depend on Traefik's options or on other namespaces, which a namespace's user may not read. The leading
-master finds those faults (cluster/ingress/monitor.py), and keeps one Event for each fault until the fault ends. `why`
+master finds those faults (ingress/monitor.py), and keeps one Event for each fault until the fault ends. `why`
 reads these Events.
 """
 

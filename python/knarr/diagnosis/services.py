@@ -14,7 +14,7 @@ from knarr.diagnosis.blocked_ports import service_policy_causes
 from knarr.diagnosis.entrances.backends import SERVICE_NAME, SYSTEM_SERVICES, PortsByKey, ports_by_key
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
 from knarr.diagnosis.labels import LabelIndex, Labelled
-from knarr.diagnosis.mixed_releases import mixed_release_causes
+from knarr.diagnosis.mixed_helm_releases import mixed_helm_release_causes
 from knarr.diagnosis.pod_index import Pod, PodIndex
 from knarr.diagnosis.ports import port_causes
 from knarr.diagnosis.reader import MISSING
@@ -64,7 +64,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     if found is not None and not pods:
         return Verdict("it selects no pod", causes + await _missing_pods_causes(inquiry, service, found))
     causes += await _ipv6_causes(inquiry, service, pods) + await port_causes(inquiry, service, pods)
-    causes += await service_policy_causes(inquiry, service) + await mixed_release_causes(inquiry, service, pods)
+    causes += await service_policy_causes(inquiry, service) + await mixed_helm_release_causes(inquiry, service, pods)
     causes += await inquiry.causes_of_pods(pod for pod in pods if not pod.ready) + await stale_causes(inquiry, pods)
     if ready == 0 and only_warnings(causes):
         severity = "error" if found is None else "progressing"

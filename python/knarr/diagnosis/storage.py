@@ -8,8 +8,6 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.conventions.faults import ref_of
-from knarr.conventions.volume_backups import PROVISIONED_BY
-from knarr.conventions.volume_verdicts import State
 from knarr.diagnosis.claim_data import claim_data_causes, data_verdict, volume_of
 from knarr.diagnosis.forgotten_volumes import held_claim_cause
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict
@@ -17,6 +15,8 @@ from knarr.diagnosis.object_refs import ref_to
 from knarr.diagnosis.reader import MISSING
 from knarr.kits.objects import at, condition, name_of, namespace_of, reason_and_message, title
 from knarr.kits.text.wording import command, format_names
+from knarr.volumes.conventions.backups import PROVISIONED_BY
+from knarr.volumes.conventions.verdicts import State
 
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 _NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"

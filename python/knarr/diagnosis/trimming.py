@@ -7,12 +7,12 @@ from typing import Final
 
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import NAMESPACES, PERSISTENT_VOLUME_CLAIMS
-from knarr.conventions import volume_tasks
 from knarr.conventions.rollouts import ROLLED_BACK
 from knarr.kits.crypto.pem import normalized_certificates
 from knarr.kits.objects import at, controller_of, labels_of, namespace_of
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import shorten
+from knarr.volumes.conventions import tasks as volume_tasks
 
 MESSAGE_MAX: Final = 4096  # Messages are shortened to this many characters, because users can write parts of them.
 _CERTIFICATES_MAX: Final = 10  # the maximum number of certificates per Secret

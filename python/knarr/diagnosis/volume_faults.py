@@ -6,7 +6,6 @@ from typing import NamedTuple
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONFIG_MAPS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
-from knarr.conventions import volume_tasks
 from knarr.conventions.faults import Finding
 from knarr.diagnosis import claim_data, deleted_claims, forgotten_volumes
 from knarr.diagnosis.backups import check_all_backups
@@ -14,6 +13,7 @@ from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict
 from knarr.diagnosis.pod_facts import PodFactReader
 from knarr.diagnosis.reader import Reader
 from knarr.kits.objects import at, is_terminating
+from knarr.volumes.conventions import tasks as volume_tasks
 
 
 class VolumeFaults(NamedTuple):

@@ -49,7 +49,7 @@ class Fleet:
     def _groups(self) -> list[_core.HollowNodes | NodeProcess]:
         return [self._local.running, *self.children] if self._local is not None and self._local.started else []
 
-    def _plan_groups(self, node: Mapping[str, Any], devices: Devices) -> list[NodeGroup]:
+    def _divide_into_groups(self, node: Mapping[str, Any], devices: Devices) -> list[NodeGroup]:
         budget, groups = self._budget, []
         wholes = range(1, self.count + 1), range(budget.sets), range(*self._addresses.pods)
         for numbers, sets, pods in zip(*(_divide(whole, budget.processes) for whole in wholes), strict=True):
@@ -60,7 +60,7 @@ class Fleet:
 
     async def add_all(self, node: Mapping[str, Any], devices: Devices) -> None:
         """Start and register the nodes. Raises ApiError or Refusal."""
-        first, *others = self._plan_groups(node, devices)
+        first, *others = self._divide_into_groups(node, devices)
         self._local = first.create(self._client)
         await self._local.start()
         for group in others:

@@ -70,13 +70,13 @@ async def run(
         masters = await with_all_masters(client, connection) if scenario.nodes else connection
         if masters is not connection:
             say_if_possible(f"the nodes use {len(masters.servers)} masters")
-        budget = await _plan_connections(client, scenario, len(masters.servers))
+        budget = await _allot_connections(client, scenario, len(masters.servers))
         async with HttpClient(masters, user_agent="knarr-load") as node_client:
             one_run = _Run(scenario, survey, client, node_client, budget, say_if_possible)
             await one_run.execute(lambda result: show(result | {"version": version}))
 
 
-async def _plan_connections(client: HttpClient, scenario: Scenario, servers: int) -> ConnectionBudget:
+async def _allot_connections(client: HttpClient, scenario: Scenario, servers: int) -> ConnectionBudget:
     metrics = await server_metrics.scrape(client) if scenario.nodes else None
     return connection_budget(
         scenario.nodes,

@@ -10,9 +10,9 @@ from knarr.client.http import HttpClient
 from knarr.client.pages import list_objects
 from knarr.client.protocol import Object
 from knarr.client.resources import CRON_JOBS, NAMESPACES, NODES, PODS, SERVICE_CIDRS, SERVICES
-from knarr.cluster.ingress import settings as ingress
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.load_runs import LABEL, run_of
+from knarr.ingress import settings as ingress
 from knarr.kits.objects import annotations_of, at, controller_of, has_ended, labels_of, name_of, namespace_of
 from knarr.kits.text.wording import format_names
 from knarr.network.pod_routes import pod_ranges

@@ -24,7 +24,8 @@ def judge(result: Result, seen_gaps: list[str], has_timed_out: bool) -> Result:
     gaps += [stall] if stall else []
     has_client_missed = has_timed_out or not all(row["held"] for row in result["calls"])
     has_server_missed = not all(row["held"] for row in result["served"])
-    if has_server_missed or (has_client_missed and not stall):  # A stalled harness may have caused its own misses.
+    # If the load generator stalled, the latencies that it measured do not count against the server.
+    if has_server_missed or (has_client_missed and not stall):
         verdict = MISSED
     else:
         verdict = INCONCLUSIVE if gaps or result["stopped"] else MET

@@ -70,7 +70,7 @@ def accepted_matches(cluster_cidr: str, bridge: str, dns_address: str, api_addre
     }
 
 
-def plan_commands(listed: str, desired: Matches) -> list[str]:
+def needed_commands(listed: str, desired: Matches) -> list[str]:
     """Plan the commands that put our rules just before each chain's default deny. `listed` is the output of
     `iptables -S`. A chain that accepts by default gets no rules.
     """
@@ -100,7 +100,7 @@ def apply(desired: Matches, cluster_cidr: str, ports: UfwTable | None = None) ->
     # The check of ports comes first, so that no port is open in between. It stays if the rules cannot be read.
     if ports and not listing.returncode:
         ports.copy_rules(listed)
-    _run_iptables_restore(plan_commands(listed, desired), family)
+    _run_iptables_restore(needed_commands(listed, desired), family)
     if f"-N {docker.CHAIN}\n" in listed:
         docker.allow_pod_traffic(cluster_cidr)
 
@@ -123,7 +123,7 @@ def _uses_nftables() -> bool:
 def remove() -> None:
     """Remove our rules. Idempotent. Raises OSError."""
     for family in (IPV4, IPV6) if ipv6.is_in_kernel() else (IPV4,):
-        _run_iptables_restore(plan_commands(iptables("-S", family=family).stdout, {}), family)
+        _run_iptables_restore(needed_commands(iptables("-S", family=family).stdout, {}), family)
         docker.remove(family)
 
 

@@ -153,7 +153,7 @@ class NodeNetwork:
         )
         self.count_nodes = self._routes.count_nodes
         self._reachability = Reachability(
-            client, self._routes.probe_plan, partial(report_fault, node_faults.PODS_UNREACHABLE)
+            client, self._routes.probe_targets, partial(report_fault, node_faults.PODS_UNREACHABLE)
         )
         self._forwarding = ForwardingWatch(
             tables,

@@ -6,7 +6,6 @@ from contextlib import suppress
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.conventions.volume_backups import PASSWORD_SECRET_PREFIX, BackupResult, is_local_path
 from knarr.kits.objects import at, name_of
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
@@ -14,8 +13,9 @@ from knarr.kits.text.wording import format_names
 from knarr.plan_engine.records import Ref
 from knarr.plan_engine.workloads import harm, unknown
 from knarr.planning.report import Harm, Unknown
+from knarr.volumes.conventions.backups import PASSWORD_SECRET_PREFIX, BackupResult, is_local_path
 
-#: Each master that backs up volumes registers in this ConfigMap; see cluster/volumes/masters.py.
+#: Each master that backs up volumes registers in this ConfigMap; see volumes/master/masters.py.
 BACKUP_MASTERS: Final = ("kube-system", "knarr-volume-backups")
 
 

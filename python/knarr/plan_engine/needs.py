@@ -13,7 +13,7 @@ from knarr.planning.kinds import Coverage
 _PUBLISHED: Final = ("kube-root-ca.crt", "openshift-service-ca.crt")
 
 
-class _Found(NamedTuple):
+class _NeededObject(NamedTuple):
     keys: frozenset[str]
     is_terminating: bool = False
     pull_secrets: tuple[str, ...] = ()
@@ -25,7 +25,7 @@ class Needs:
     def __init__(self, inventory: Inventory, coverage: Coverage) -> None:
         self._inventory = inventory
         self._coverage = coverage
-        self._found: dict[tuple[str, str, str], _Found | None] = {}
+        self._found: dict[tuple[str, str, str], _NeededObject | None] = {}
 
     def unmet(self, namespace: str, needs: Iterable[Need]) -> Iterator[tuple[Need, str]]:
         """Each need that is not met, with the reason in the words of `why`. Unread objects are assumed to exist."""
@@ -43,7 +43,7 @@ class Needs:
         found = self._find(namespace, "ServiceAccount", account)
         return [Need("Secret", name, is_for_pulls=True) for name in (found.pull_secrets if found else ()) if name]
 
-    def _find(self, namespace: str, kind: str, name: str) -> _Found | None:
+    def _find(self, namespace: str, kind: str, name: str) -> _NeededObject | None:
         resource = NEEDED_RESOURCES[kind]
         key = namespace if resource.namespaced else "", name
         if (kind, *key) not in self._found:
@@ -52,5 +52,5 @@ class Needs:
             if item:
                 keys = frozenset((*(item.get("data") or ()), *(item.get("binaryData") or ())))
                 pull_secrets = tuple(each.get("name", "") for each in item.get("imagePullSecrets") or ())
-                self._found[kind, *key] = _Found(keys, is_terminating(item), pull_secrets)
+                self._found[kind, *key] = _NeededObject(keys, is_terminating(item), pull_secrets)
         return self._found[kind, *key]

@@ -7,7 +7,6 @@ from functools import partial
 from typing import Final
 
 from knarr.client import resources
-from knarr.client.bin_forecast import bin_problems
 from knarr.client.http import HttpClient
 from knarr.client.wire import Wire, finish
 from knarr.kits.objects import labels_of
@@ -27,6 +26,7 @@ from knarr.planning.unknowns import find_unknowns
 from knarr.planning.unknowns.census import Census
 from knarr.planning.unknowns.change import Change
 from knarr.planning.unknowns.operators import split_budgets
+from knarr.volumes.bin_forecast import bin_problems
 
 _MASTER: Final = "node-role.kubernetes.io/control-plane"
 

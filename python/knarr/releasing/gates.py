@@ -36,7 +36,10 @@ def leads_to(service: Object, workload: Object) -> bool:
 
 
 class Gates:
-    """Derives gates. before: the trials before the release. routing: the Services and Ingresses as they will be."""
+    """Derives the gate of each workload from the requests that were answered before the release.
+
+    before: the trials that ran before the release. routing: the Services and Ingresses that the release will leave.
+    """
 
     def __init__(self, before: Sequence[Trial], routing: Sequence[Object]) -> None:
         self._answered = [each for each in before if _has_answered(each)]

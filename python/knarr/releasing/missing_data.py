@@ -5,7 +5,6 @@ from typing import NamedTuple
 
 from knarr.client.http import HttpClient
 from knarr.conventions.faults import ObjectRef
-from knarr.conventions.volume_checks import MISSING_PATH, MissingVolume
 from knarr.diagnosis.data_table import data_table
 from knarr.kits.objects import Object
 from knarr.planning.report import Unknown
@@ -13,6 +12,7 @@ from knarr.planning.writes import Write
 from knarr.releasing.problems import not_read, unknown
 from knarr.releasing.server_checks import NotRead, ask_server
 from knarr.releasing.writes import runs_now, stops_pods
+from knarr.volumes.conventions.checks import MISSING_PATH, MissingVolume
 
 
 class MissingData(NamedTuple):

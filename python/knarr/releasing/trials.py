@@ -172,7 +172,7 @@ class Trials:
         if target.protocol != "TCP":
             return _Attempts(trial)
         address, port = _public_address(survey, row, survey.pod_object(pod))
-        check = self._check_for(survey, row, target, pod, _host(address, port) if address else "")
+        check = self._choose_check(survey, row, target, pod, _host(address, port) if address else "")
         trial = trial._replace(check=check)
         if trial.end and trial.end.link == "pod":
             return _Attempts(trial)
@@ -195,7 +195,7 @@ class Trials:
             outside = start(address, public, partial(attempts.try_address, address))
         return _Attempts(trial, inside, outside)
 
-    def _check_for(self, survey: Survey, row: Entrance, target: Target, pod: Pod, public_host: str) -> Check:
+    def _choose_check(self, survey: Survey, row: Entrance, target: Target, pod: Pod, public_host: str) -> Check:
         protocol = protocol_of(survey.pod_object(pod), target.port, _service_port(survey, row))
         # Keep using HTTP if the entrance spoke HTTP before the release. Its clients still send HTTP, even if the
         # container's port has changed.

@@ -9,11 +9,11 @@ from knarr.client.errors import ApiError, Forbidden, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.client.resources import CONFIG_MAPS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
-from knarr.conventions import volume_tasks
 from knarr.kits.objects import annotations_of, at, is_ready, labels_of, namespace_of
 from knarr.undo.facts import BinSearch
 from knarr.undo.objects import Key
 from knarr.undo.plan import UndoFailed
+from knarr.volumes.conventions import tasks as volume_tasks
 
 _POLL_SECONDS: Final = 0.2
 _NODE_SECONDS_MAX: Final = 60.0

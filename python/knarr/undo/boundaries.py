@@ -11,10 +11,10 @@ from knarr.client.history_words import program_of
 from knarr.client.http import HttpClient
 from knarr.client.moments import local_time
 from knarr.kits.text.wording import format_names
+from knarr.undo.helm_releases import guard_helm_releases
 from knarr.undo.hooks import ran_hooks
 from knarr.undo.objects import Key
 from knarr.undo.plan import Note, UndoPlan
-from knarr.undo.releases import guard_releases
 
 #: A program may pause this long in the middle of a command, for example to wait for a rollout.
 _PAUSE_MAX: Final = timedelta(minutes=10)
@@ -25,7 +25,7 @@ _SEARCHED_ENTRIES: Final = 50  # how many entries are searched on each side of t
 async def check_entry(client: HttpClient, plan: UndoPlan) -> None:
     """Add warnings and refusals to a plan, before a partial undo leaves out what is refused. Raises ApiError."""
     entry = plan.entry
-    await guard_releases(client, plan)
+    await guard_helm_releases(client, plan)
     if entry.command:
         return
     neighbors = await _neighbors(client, entry)

@@ -15,7 +15,6 @@ from knarr.client.moments import local_time
 from knarr.client.origin import origin_of, own_origin
 from knarr.client.recent_commands import check_file
 from knarr.client.resources import CONFIG_MAPS
-from knarr.conventions import volume_tasks
 from knarr.kits.objects import labels_of
 from knarr.kits.text.wording import format_names
 from knarr.undo.boundaries import describe_entry
@@ -24,6 +23,7 @@ from knarr.undo.last_command import Caller, describe_command, find_fruitless_com
 from knarr.undo.objects import RESTART_SUFFIX, UNDO_COMMAND, Key, is_kept
 from knarr.undo.plan import UndoFailed, UndoPlan, undo_command
 from knarr.undo.recreation import is_own_record
+from knarr.volumes.conventions import tasks as volume_tasks
 
 _EARLIER_UNDO: Final = re.compile(rf"{UNDO_COMMAND} ([0-9a-f]{{10}})(?: ([^./ ]+)\.?([^/ ]*)/(.+?)(?: -n (\S+))?)?")
 #: The program that applies the manifests directory. It uses the administrator's certificate, but its entries never

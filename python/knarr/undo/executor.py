@@ -11,7 +11,6 @@ from knarr.client import resources as kinds
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, Forbidden, Invalid, NotFound
 from knarr.client.http import PATCH_TYPES, HttpClient, delete_options
 from knarr.client.protocol import Object, Preconditions, Resource
-from knarr.conventions import volume_tasks
 from knarr.kits.objects import at, find_controller, owners_of, uid_of
 from knarr.undo import bin, recreation
 from knarr.undo.field_managers import MANAGER, former_managers, manager_names, managers_at_creation
@@ -20,6 +19,7 @@ from knarr.undo.plan import Note, Step, UndoFailed, UndoPlan
 from knarr.undo.reversal import merge_patch, path_text, reverse
 from knarr.undo.rights import Rights
 from knarr.undo.webhooks import is_webhook_starting, with_webhook_first
+from knarr.volumes.conventions import tasks as volume_tasks
 
 POLL_SECONDS: Final = 0.2
 _WEBHOOK_POLL_SECONDS: Final = 0.5

@@ -3,7 +3,6 @@
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from knarr.client.bin_forecast import BinProblem
 from knarr.client.history import Change, Entry, Gap
 from knarr.client.protocol import Object, Resource
 from knarr.kits.objects import is_terminating, uid_of
@@ -11,6 +10,7 @@ from knarr.undo import recreation
 from knarr.undo.effects import Effect, own_effects, with_taken_along
 from knarr.undo.finalizers import Finalization, find_finalizations
 from knarr.undo.objects import Key, is_by_undo, undone_entry
+from knarr.volumes.bin_forecast import BinProblem
 
 
 class Listed(NamedTuple):

@@ -10,7 +10,6 @@ from knarr.client.history import read_changes
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.conventions.pod_needs import pod_needs
-from knarr.conventions.volume_verdicts import VolumeFacts, claim_ref, judge_claim
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS
 from knarr.diagnosis.data_table import data_table, has_workload_as_owner, runs_pods
 from knarr.kits.objects import at
@@ -22,6 +21,7 @@ from knarr.undo.needed_data import WORKLOADS, Need
 from knarr.undo.objects import Key, author_of
 from knarr.undo.plan import Note, UndoPlan, undo_command
 from knarr.undo.surroundings import list_by_key
+from knarr.volumes.conventions.verdicts import VolumeFacts, claim_ref, judge_claim
 
 #: The kinds of objects that a pod may need to start. Claims are left out, because the plan brings them back.
 _NEEDED: Final = {

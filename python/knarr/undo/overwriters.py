@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 
 from knarr.client.protocol import Object
-from knarr.conventions.helm import Release, release_of
+from knarr.conventions.helm import HelmRelease, helm_release_of
 from knarr.kits.objects import annotations_of, find_controller, labels_of, owners_of
 from knarr.kits.text.wording import format_names
 from knarr.undo.field_managers import manager_names
+from knarr.undo.helm_releases import record_in
 from knarr.undo.plan import Note, Step
-from knarr.undo.releases import record_in
 
 _CHANGE_GIT = "make the same change in Git, or suspend it first"
 
@@ -26,7 +26,7 @@ def overwriter_warnings(steps: Sequence[Step]) -> list[Note]:
     return [Note(f"{tool.text}: {format_names(names, 3)}", tool.hint) for tool, names in objects.items()]
 
 
-def _managing_tool_warning(item: Object, action: str, recorded: set[Release]) -> Note | None:
+def _managing_tool_warning(item: Object, action: str, recorded: set[HelmRelease]) -> Note | None:
     """A warning about the tool that manages an object, if there is one.
 
     Flux and Argo CD are checked before Helm, because they may install a Helm chart themselves.
@@ -43,7 +43,7 @@ def _managing_tool_warning(item: Object, action: str, recorded: set[Release]) ->
         name = name or labels.get("argocd.argoproj.io/instance") or labels.get("app.kubernetes.io/instance", "")
         tool = f"Argo CD's Application {name}" if name else "Argo CD"
         return Note(f"the next sync of {tool} may overwrite the result", "make the same change in Git")
-    if (release := release_of(item)) and release not in recorded:
+    if (release := helm_release_of(item)) and release not in recorded:
         hint = "make the same change in its values"
         return Note(f"the next upgrade of the Helm release {release.name} may overwrite the result", hint)
     if "knarr-manifests" in managers:

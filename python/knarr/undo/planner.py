@@ -7,7 +7,6 @@ from typing import Final
 from knarr.client import resources as kinds
 from knarr.client.history import Change
 from knarr.client.protocol import Object
-from knarr.conventions import volume_tasks
 from knarr.kits.objects import at, is_terminating, owners_of, uid_of
 from knarr.kits.text.wording import command, format_count, format_names
 from knarr.undo import limits, losses, recreation, volumes
@@ -25,6 +24,7 @@ from knarr.undo.overwriters import overwriter_warnings
 from knarr.undo.plan import Note, Step, UndoPlan, Wait, undo_command
 from knarr.undo.restored_data import data_in_successor
 from knarr.undo.reversal import Path, editable, path_text, reverse, value_at
+from knarr.volumes.conventions import tasks as volume_tasks
 
 _REVERSIBLE_SUBRESOURCES: Final = frozenset({"scale", "resize", "status"})
 

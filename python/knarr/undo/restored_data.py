@@ -4,13 +4,13 @@ from typing import Final
 
 from knarr.client import resources as kinds
 from knarr.client.protocol import Object
-from knarr.conventions.volume_backups import BackupResult
 from knarr.diagnosis.data_table import claim_row
 from knarr.kits.objects import at, uid_of
 from knarr.undo import bin, volumes
 from knarr.undo.facts import Facts
 from knarr.undo.former_state import former_volume, known_keys
 from knarr.undo.objects import Key
+from knarr.volumes.conventions.backups import BackupResult
 
 _CLOCK_SKEW_SECONDS: Final = 2  # A larger margin would confuse two deletions in a row.
 

@@ -6,7 +6,6 @@ from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from knarr.client.bin_forecast import bin_problems
 from knarr.client.command_headers import one_command
 from knarr.client.field_diff import field_changes
 from knarr.client.history import Entry, History, read_latest
@@ -30,6 +29,7 @@ from knarr.undo.stuck_pods import free_stateful_sets
 from knarr.undo.surroundings import read_surroundings
 from knarr.undo.unchecked import unchecked_steps
 from knarr.undo.volumes import volumes_at_stake
+from knarr.volumes.bin_forecast import bin_problems
 
 #: The interval between new plans while the undo waits for a deletion. The deletion may never happen, for example if the
 #: object gets another owner.

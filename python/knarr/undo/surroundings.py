@@ -15,8 +15,6 @@ from knarr.client.history import Change, Filters
 from knarr.client.http import HttpClient
 from knarr.client.pages import list_objects
 from knarr.client.protocol import Object, Resource
-from knarr.conventions import volume_tasks
-from knarr.conventions.volume_backups import is_local_path
 from knarr.kits.objects import is_terminating, name_of, namespace_of, owners_of
 from knarr.undo import limits, volumes
 from knarr.undo.bin import Bins, requested_source, running_restores
@@ -33,6 +31,8 @@ from knarr.undo.needed_data import (
 )
 from knarr.undo.objects import Key
 from knarr.undo.reading import read_current
+from knarr.volumes.conventions import tasks as volume_tasks
+from knarr.volumes.conventions.backups import is_local_path
 
 _CLAIMS: Final = kinds.PERSISTENT_VOLUME_CLAIMS
 

@@ -10,7 +10,6 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
-from knarr.conventions.volume_backups import PROVISIONED_BY, BackupResult, is_local_path
 from knarr.kits.objects import annotations_of, at, is_terminating, name_of, owners_of, uid_of
 from knarr.kits.text.wording import command
 from knarr.undo.effects import Effect
@@ -18,6 +17,7 @@ from knarr.undo.facts import Facts
 from knarr.undo.objects import Key, author_of
 from knarr.undo.plan import Note, Step, UndoPlan, Wait
 from knarr.undo.reversal import reverse
+from knarr.volumes.conventions.backups import PROVISIONED_BY, BackupResult, is_local_path
 
 _POLICY: Final = "persistentVolumeReclaimPolicy"
 

@@ -17,10 +17,12 @@ class Fault(NamedTuple):
 
 FAULTS = {
     "volumes-made-again": Fault(
-        "unmount-volumes", {}, ("agent/local_volumes.py", "path is None and (is_recorded or was_created)", "False")
+        "unmount-volumes",
+        {},
+        ("volumes/disk/local_volumes.py", "path is None and (is_recorded or was_created)", "False"),
     ),
-    "no-bin": Fault("delete-claim", {}, ("agent/local_volumes.py", "path is not None and to_bin", "False")),
-    "copy-pushes-out": Fault("restore-on-spare", {}, ("cluster/volumes/retention.py", 'tags.get("series")', "None")),
+    "no-bin": Fault("delete-claim", {}, ("volumes/disk/local_volumes.py", "path is not None and to_bin", "False")),
+    "copy-pushes-out": Fault("restore-on-spare", {}, ("volumes/master/retention.py", 'tags.get("series")', "None")),
     "no-majority-check": Fault("remove-wrong-master", {"apiserver/membership.py": ("require_majority_without",)}),
     "no-record": Fault("delete", {"cluster/store_guard.py": ("local_file_problem", "required_checkpoint")}),
     "old-masters-serve": Fault(

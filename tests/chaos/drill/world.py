@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from knarr.agent.local_volumes import LocalVolumes, Record
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 
 from tests.chaos.drill.host import Host
 from tests.chaos.drill.invariants import (

@@ -21,11 +21,11 @@ from cryptography import x509
 from knarr import Client
 from knarr.cli.verbs.ingress import command
 from knarr.cluster.config import load
-from knarr.cluster.ingress import certificates, gateway_crds, trial
-from knarr.cluster.ingress.objects import OWN_GATEWAY_CLASS, OWN_GATEWAY_CLASS_BY_LABEL, base_objects
-from knarr.cluster.ingress.settings import NAMESPACE, IngressSettings, parse_copies
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status import ingress_status
+from knarr.ingress import certificates, gateway_crds, trial
+from knarr.ingress.objects import OWN_GATEWAY_CLASS, OWN_GATEWAY_CLASS_BY_LABEL, base_objects
+from knarr.ingress.settings import NAMESPACE, IngressSettings, parse_copies
+from knarr.status import ingress_status
 
 from tests.support import routes
 from tests.support.clusters import KNARR, Cluster, cluster, eventually, run

@@ -16,9 +16,9 @@ import pytest
 from knarr.client.http import HttpClient
 from knarr.cluster.api.admin_client import admin_connection
 from knarr.cluster.config import load
-from knarr.cluster.manifests.follower import DirectoryFollower
-from knarr.cluster.status import manifest_status
 from knarr.conventions.faults import host_ref
+from knarr.manifests.follower import DirectoryFollower
+from knarr.status import manifest_status
 
 from tests.support.clusters import KNARR, Cluster, cluster, eventually, run
 from tests.support.status import first_finding

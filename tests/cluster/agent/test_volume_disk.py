@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from knarr.agent.local_volumes import LocalVolumes
+from knarr.volumes.disk.local_volumes import LocalVolumes
 
 from tests.cluster.agent.node import TestNode
 from tests.support.polling import until
-from tests.unit.agent.volumes.test_volume_bin import binned, create, discard
+from tests.unit.volumes.disk.test_bin import binned, create, discard
 
 KIB = 1 << 10
 

@@ -20,10 +20,11 @@ from knarr.cluster.config import Config, load, resolve_config, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import parse
 from knarr.cluster.settings.setting import flag_of
-from knarr.cluster.status import backup_status
-from knarr.cluster.volumes import password, password_command
-from knarr.cluster.volumes.storage import BucketStorage
 from knarr.conventions.faults import host_ref
+from knarr.status import backup_status
+from knarr.volumes.commands import password_command
+from knarr.volumes.master import password
+from knarr.volumes.master.storage import BucketStorage
 
 from tests.support import doc_examples as manual
 from tests.support.clusters import KNARR, Cluster, cluster, eventually, free_port, run

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 from knarr._core import FEATURE_LEVEL, LogExport
-from knarr.agent.local_volumes import LocalVolumes, VolumeUnavailable
 from knarr.cluster.config import load
 from knarr.cluster.identity import cluster_id
 from knarr.cluster.pki import host_certificates
 from knarr.kits.crypto.certificates import key_hash
+from knarr.volumes.disk.local_volumes import LocalVolumes, VolumeUnavailable
 
 from tests.compatibility.old_stores import log_store
 from tests.compatibility.old_stores.dump import ADDRESS, WAIT_SECONDS, call_etcd, get, serving

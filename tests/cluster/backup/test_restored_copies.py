@@ -8,13 +8,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.cluster import startup
 from knarr.cluster.backup import snapshot_file
 from knarr.cluster.config import load, resolve_config
 from knarr.cluster.hosts import restored_copy
 from knarr.cluster.identity import cluster_id
-from knarr.cluster.ingress.settings import NAMESPACE, SETTINGS, IngressSettings
+from knarr.ingress.settings import NAMESPACE, SETTINGS, IngressSettings
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 
 from tests.cluster.hosts.test_recovery import NET, Host, cluster_of
 from tests.support.clusters import KNARR, eventually, run

@@ -82,7 +82,7 @@ def test_the_largest_packets_pass(
     for (name, _), setup in zip(pair, setups, strict=True):
         with inside(name):
             shell(setup)
-    plan = start_routers(pair, always_tunnel).probe_plan()
+    plan = start_routers(pair, always_tunnel).probe_targets()
     assert [(each.is_tunneled, each.packet_bytes) for each in plan.targets[1:]] == [(is_tunneled, packet_bytes)]
     with inside(pair[0][0]):
         eventually(lambda: all(each.large for each in asyncio.run(probes.probe(*plan)).values()))
@@ -91,7 +91,7 @@ def test_the_largest_packets_pass(
 
 
 def test_probes_pass_a_firewall_that_denies_by_default(pair: Hosts) -> None:
-    plan = start_routers(pair, always_tunnel=True).probe_plan()
+    plan = start_routers(pair, always_tunnel=True).probe_targets()
     for name, _ in pair:
         with inside(name):
             shell("ip6tables -P INPUT DROP; ip6tables -P OUTPUT DROP; ip6tables -N DOCKER-USER")

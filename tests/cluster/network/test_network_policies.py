@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from knarr.cluster.tenants import objects
-from knarr.cluster.tenants.settings import Tenant
+from knarr.tenants import objects
+from knarr.tenants.settings import Tenant
 
 from tests.support.clusters import eventually, run
 from tests.support.hosts import HostCluster

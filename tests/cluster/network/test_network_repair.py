@@ -166,7 +166,7 @@ def test_firewall_rules_go_between_the_operators_rules_and_the_default(nft: Nft,
         firewall.repair(nft, desired, PODS)
         targets = [rule.split(" -j ")[1].split()[0] for rule in shell("iptables -S FORWARD").splitlines()[1:]]
         assert targets == ["DROP", *["ACCEPT"] * len(desired["FORWARD"]), *last]
-        assert firewall.plan_commands(shell("iptables -S"), desired) == []
+        assert firewall.needed_commands(shell("iptables -S"), desired) == []
     firewall.remove()
     assert shell("iptables -S") == before
 

@@ -16,7 +16,7 @@ from knarr.kits.system import netns
 from knarr.network import firewall
 from knarr.network.pod_routes import probes, routing
 from knarr.network.pod_routes.node_link import read_link
-from knarr.network.pod_routes.reachability import Fault, Plan, judge
+from knarr.network.pod_routes.reachability import Fault, ProbeTargets, judge
 from knarr.network.pod_routes.routes import Peer
 
 from tests.support.hosts import hosts
@@ -45,7 +45,7 @@ def shell(script: str) -> str:
 
 
 @contextmanager
-def routed_pair(pair: Hosts, always_tunnel: bool = False) -> Iterator[Plan]:
+def routed_pair(pair: Hosts, always_tunnel: bool = False) -> Iterator[ProbeTargets]:
     """Write the routes of both, and return the first one's probes. always_tunnel: applies only to the second."""
     peers, plans = {}, []
     with ExitStack() as stack:
@@ -58,11 +58,11 @@ def routed_pair(pair: Hosts, always_tunnel: bool = False) -> Iterator[Plan]:
             with inside(name):
                 router = routing.Router(name, always_tunnel and number == 1)
                 router.apply(peers, PODS)
-            plans.append(router.probe_plan())
+            plans.append(router.probe_targets())
         yield plans[0]
 
 
-def answers(namespace: str, plan: Plan) -> probes.Answers:
+def answers(namespace: str, plan: ProbeTargets) -> probes.Answers:
     with inside(namespace):
         (found,) = asyncio.run(probes.probe(*plan)).values()
     return found
@@ -130,9 +130,9 @@ def test_only_peers_that_answer_are_probed_and_nothing_stays(pair: Hosts) -> Non
             for n, node in enumerate(links)
         }
         router.apply(peers, PODS)
-        assert [each.name for each in router.probe_plan().targets] == ["new"]
+        assert [each.name for each in router.probe_targets().targets] == ["new"]
         router.apply({}, PODS, keep_foreign=True)
-        assert (router.probe_plan(), shell(show)) == (Plan(), "")
+        assert (router.probe_targets(), shell(show)) == (ProbeTargets(), "")
         router.apply({}, PODS)
         assert shell(show).startswith("local 10.244.0.1 ")
         routing.remove()

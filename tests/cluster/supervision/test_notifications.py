@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from knarr.cluster.config import load
-from knarr.cluster.status.delivery_status import delivery_findings
 from knarr.cluster.supervision import notifier_memory
+from knarr.status.delivery_status import delivery_findings
 
 from tests.cluster.hosts.test_masters import Group, address, voters
 from tests.cluster.hosts.test_masters import group as group

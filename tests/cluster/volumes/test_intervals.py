@@ -5,9 +5,9 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from knarr.cluster.volumes.objects import CREATED
-from knarr.conventions.volume_backups import RESULT_ANNOTATION, BackupResult, due_time
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
+from knarr.volumes.conventions.backups import RESULT_ANNOTATION, BackupResult, due_time
+from knarr.volumes.master.objects import CREATED
 
 from tests.support.clusters import KNARR, cluster, eventually, run
 from tests.support.local_volumes import directory_of, fill, persistent_volume, start, stateful_set

@@ -23,7 +23,7 @@ from unittest.mock import patch
 import grpc
 import pytest
 from knarr.agent.daemons.containerd import import_images
-from knarr.cluster.ingress.objects import BODY_PAUSE_MAX
+from knarr.ingress.objects import BODY_PAUSE_MAX
 
 from tests.support.clusters import run
 from tests.support.host_clusters import cluster_of

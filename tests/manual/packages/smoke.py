@@ -15,7 +15,7 @@ from knarr._core import PAUSE
 
 NOT_IMPORTED = {"knarr.__main__", "knarr.testing.plugin"}  # a program, and a plugin that needs pytest
 if importlib.util.find_spec("acme") is None:  # an optional dependency
-    NOT_IMPORTED.add("knarr.cluster.ingress.acme_client")
+    NOT_IMPORTED.update(("knarr.ingress.acme_client", "knarr.cluster.ingress.acme_client"))
 
 
 def command(*arguments: str) -> None:

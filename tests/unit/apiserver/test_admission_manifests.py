@@ -13,11 +13,11 @@ from knarr.apiserver.admission_manifests import AdmissionManifests
 from knarr.apiserver.http import User
 from knarr.cluster.config import Config
 from knarr.cluster.settings import admission, exposed_files, security
-from knarr.cluster.status import security_status
 from knarr.conventions.faults import host_ref
 from knarr.errors import OpenError, StatusError
 from knarr.files.admission_manifests import PLUGINS
 from knarr.files.kube_file import KubeFileError
+from knarr.status import security_status
 
 from tests.api.webhooks import deny, serving
 from tests.support.composed import configure, options_of

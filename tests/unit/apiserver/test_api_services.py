@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from knarr.apiserver.aggregation.api_services import LOCAL, service_problem, with_availability
 from knarr.apiserver.aggregation.documents import convert_legacy_resources
-from knarr.apiserver.aggregation.registration import local_api_services, plan_writes
+from knarr.apiserver.aggregation.registration import local_api_services, needed_writes
 
 REFERENCE = {"namespace": "n", "name": "s", "port": 443}
 PORT = {"name": "https", "port": 443}
@@ -39,7 +39,7 @@ def test_edits_of_local_api_services_are_undone_as_their_label_says() -> None:
     }
 
     def restored(existing: dict[str, Any], *, starting: bool) -> list[str]:
-        return sorted(body["metadata"]["name"] for _, body, _ in plan_writes(desired, existing, starting=starting))
+        return sorted(body["metadata"]["name"] for _, body, _ in needed_writes(desired, existing, starting=starting))
 
     assert restored(edited, starting=False) == ["v1.a.b"]
     assert restored(edited, starting=True) == restored({}, starting=False) == ["v1.a.b", "v1.apps"]

@@ -18,7 +18,7 @@ from knarr.cli.root import root
 from knarr.cli.verbs import verb_names
 from knarr.client.errors import NotFound
 from knarr.client.wire import finish
-from knarr.cluster.ingress.crashes import read_crash
+from knarr.ingress.crashes import read_crash
 from knarr.kubectl.main import with_help_flag
 
 from tests.cluster.diagnosis.manifests import container, deployment

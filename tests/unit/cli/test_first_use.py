@@ -10,21 +10,21 @@ from unittest.mock import Mock
 import click
 import pytest
 from click.testing import CliRunner
-from knarr import Client, kubectl
+from knarr import Client, checks, kubectl
 from knarr.agent.images.sync import Entry
+from knarr.checks.result import fatal
 from knarr.cli.root import GROUPS, root
 from knarr.cli.verbs import verb_names
 from knarr.client import HttpClient, load_kubeconfig, local_cluster
 from knarr.client.kubeconfig import NoKubeconfigError
 from knarr.client.resources import PODS, SECRETS
-from knarr.cluster import checks, image_builders, image_users
-from knarr.cluster.checks.result import fatal
 from knarr.cluster.config import Config, load
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status import counts
 from knarr.cluster.welcome import next_steps
 from knarr.files.documents import documents
 from knarr.files.own_files import syntax_trees
+from knarr.images import builders, users
+from knarr.status import counts
 
 from tests.cluster.diagnosis.manifests import container, deployment, pod
 from tests.cluster.diagnosis.steps import create
@@ -138,7 +138,7 @@ async def test_the_commands_of_a_builds_warnings_remove_them(cluster):
     async with HttpClient(load_kubeconfig(cluster.kubeconfig)) as http:
 
         async def warnings(tag):
-            return await image_users.warnings(http, {Entry(f"docker.io/library/web:{tag}", "sha256:1"): "sha256:2"})
+            return await users.warnings(http, {Entry(f"docker.io/library/web:{tag}", "sha256:1"): "sha256:2"})
 
         cluster.client.patch("deployment/web", {"spec": {"paused": True}}, namespace="shop")
         assert not any("registry" in each for each in await warnings("latest"))
@@ -154,10 +154,10 @@ async def test_a_build_advises_no_restart_of_a_pod_that_could_not_start_again():
     spec = {"containers": [{"name": "app", "image": "web:1", "envFrom": [{"secretRef": {"name": "db"}}]}]}
     api.put(PODS, "web", "shop", spec=spec, status={"containerStatuses": [{"name": "app", "imageID": "sha256:0"}]})
     loaded = {Entry("docker.io/library/web:1", "sha256:1"): "sha256:2"}
-    (warning,) = await image_users.warnings(api, loaded)
+    (warning,) = await users.warnings(api, loaded)
     assert warning.endswith("fix: do not restart it yet: a new pod cannot start without Secret db")
     api.put(SECRETS, "db", "shop")
-    (warning,) = await image_users.warnings(api, loaded)
+    (warning,) = await users.warnings(api, loaded)
     assert warning.endswith("fix: delete the pod, and create it again")
 
 
@@ -165,21 +165,21 @@ def test_buildah_gets_the_flags_and_the_full_name_or_is_asked_for(tmp_path, monk
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
     for name in ("require_image_store", "load", "_run_builder", "builder_copies", "base_images"):
-        monkeypatch.setattr(image_builders, name, Mock())
+        monkeypatch.setattr(builders, name, Mock())
     arguments = (
         Mock(data_dir=tmp_path),
-        image_builders.Recipe(str(tmp_path), __file__, ["A=b c"], "app"),
+        builders.Recipe(str(tmp_path), __file__, ["A=b c"], "app"),
         "web",
         (),
         print,
     )
     with pytest.raises(Refusal, match="needs buildah or Docker") as caught:
-        image_builders.build(*arguments)
+        builders.build(*arguments)
     assert "apt-get install buildah" in caught.value.hint
     (tmp_path / "buildah").touch(0o755)
-    image_builders.build(*arguments)
+    builders.build(*arguments)
     flags = "docker.io/library/web:latest", f"--file={__file__}", "--build-arg=A=b c", "--target=app"
-    command = image_builders._run_builder.call_args_list[0].args
+    command = builders._run_builder.call_args_list[0].args
     assert command == ("buildah", "build", "--format=docker", "--tag", *flags, str(tmp_path))
 
 

@@ -20,8 +20,8 @@ from knarr.client.impersonation import with_impersonation
 from knarr.client.protocol import Resource
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.tenants import install, objects
-from knarr.cluster.tenants.settings import HOSTS, NAME
+from knarr.tenants import install, objects
+from knarr.tenants.settings import HOSTS, NAME
 
 from tests.support import doc_examples as manual
 from tests.support import plans

@@ -7,8 +7,8 @@ import pytest
 from knarr import Cluster, kubectl
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS
 from knarr.client.stranded_pods import find_stranded
-from knarr.conventions.volume_backups import PROVISIONED_BY
 from knarr.kubectl.commands import drain
+from knarr.volumes.conventions.backups import PROVISIONED_BY
 
 from tests.support import plans
 from tests.support.memory_api import MemoryApi, api_error, condition

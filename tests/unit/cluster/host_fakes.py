@@ -15,7 +15,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
-import knarr.cluster
 import pytest
 from knarr import _core
 from knarr.apiserver.routes.join import KEYS, sign_certificates
@@ -30,10 +29,10 @@ from knarr.cluster.pki import host_certificates
 from knarr.cluster.pki.credentials import NODE_FILES
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import config_file
-from knarr.cluster.status import master_status
 from knarr.errors import StatusError
 from knarr.kits.crypto.certificates import make_key, pem_of_key, requested_key
 from knarr.kits.deadline import Deadline
+from knarr.status import master_status
 
 from tests.support.memory_api import merged
 
@@ -45,8 +44,10 @@ SEGMENT = "log-00000001.seg"
 REASONS = {401: "Unauthorized", 403: "Forbidden", 404: "NotFound", 409: "Conflict"}
 
 # A module that is first imported during a test would keep that test's fakes for good.
-for _module in pkgutil.walk_packages(knarr.cluster.__path__, "knarr.cluster."):
-    importlib.import_module(_module.name)
+for _name in ("checks", "cluster", "images", "ingress", "manifests", "notifications", "status", "tenants", "volumes"):
+    _package = importlib.import_module(f"knarr.{_name}")
+    for _module in pkgutil.walk_packages(_package.__path__, f"knarr.{_name}."):
+        importlib.import_module(_module.name)
 
 
 def api_error(code, message="no", reason=""):

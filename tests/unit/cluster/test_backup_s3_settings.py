@@ -12,8 +12,8 @@ from knarr.cluster.backup.backup_state import Backup, BackupState
 from knarr.cluster.config import load, resolve_config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings, config_file
-from knarr.cluster.status import backup_status
 from knarr.conventions.faults import host_ref
+from knarr.status import backup_status
 
 from tests.support.clusters import ROOT
 from tests.support.status import first_finding

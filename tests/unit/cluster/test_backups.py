@@ -17,9 +17,9 @@ from knarr.cluster.config import Config, load, resolve_config, write_private
 from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_settings
-from knarr.cluster.status import backup_status
 from knarr.conventions.faults import host_ref
 from knarr.kits.crypto import age, age_keys
+from knarr.status import backup_status
 
 from tests.support.clusters import eventually, run
 from tests.support.status import first_finding

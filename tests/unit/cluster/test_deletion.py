@@ -10,13 +10,13 @@ from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
-from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.cli.verbs import down, reset
 from knarr.client.errors import Forbidden
 from knarr.cluster.config import Config, load, resolve_config
 from knarr.cluster.hosts import deletion
 from knarr.cluster.pki.prepare import make_data_dir
 from knarr.cluster.refusal import Refusal
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 
 
 def host(data_dir: Path, *volumes: str, **settings: Any) -> Config:

@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 import pytest
+from knarr.checks import network
 from knarr.cluster import address, startup
-from knarr.cluster.checks import network
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import host_watch

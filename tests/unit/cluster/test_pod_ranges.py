@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from knarr.checks import network
 from knarr.cli import confirmation
 from knarr.cli.verbs import ranges as ranges_verb
 from knarr.client.resources import NAMESPACES, NODES
 from knarr.cluster import pod_ranges
-from knarr.cluster.checks import network
 from knarr.cluster.refusal import Refusal
 from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS_RANGES_ANNOTATION, added_ranges, combine_ranges
 

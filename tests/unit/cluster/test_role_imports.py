@@ -44,4 +44,4 @@ def test_the_supervisor_stays_small_and_can_fork_its_roles():
 def test_a_first_join_loads_no_server():
     code = "import sys, knarr.cli.root, knarr.cli.verbs.join, knarr.cluster.hosts.join; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], check=True, capture_output=True, text=True).stdout.split()
-    assert not {"knarr.apiserver", "knarr.cluster.volumes", "knarr.cluster.hosts.rejoin"} & set(loaded)
+    assert not {"knarr.apiserver", "knarr.volumes.master", "knarr.cluster.hosts.rejoin"} & set(loaded)

@@ -14,11 +14,11 @@ from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status import ingress_status
 from knarr.cluster.supervision import failures, supervisor, systemd
 from knarr.cluster.supervision.supervisor import Supervisor
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
+from knarr.status import ingress_status
 
 from tests.support.status import status_error
 

@@ -9,8 +9,8 @@ from knarr.cluster.config import Config, load
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles.settings_followers import with_changes
 from knarr.cluster.settings import synced
-from knarr.cluster.status import parts_status
 from knarr.conventions.faults import host_ref
+from knarr.status import parts_status
 
 from tests.support.status import first_finding
 

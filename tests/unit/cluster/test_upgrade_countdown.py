@@ -11,8 +11,8 @@ from knarr import Cluster, _core
 from knarr.apiserver import upgrade
 from knarr.apiserver.local import Local
 from knarr.cluster.roles.upgrade_countdown import STEP_SECONDS, UpgradeCountdown
-from knarr.cluster.status import upgrade_status
 from knarr.errors import Conflict
+from knarr.status import upgrade_status
 
 from tests.support.clusters import eventually, free_port
 from tests.unit.apiserver.test_feature_level import server_of

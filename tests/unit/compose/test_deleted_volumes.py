@@ -12,9 +12,9 @@ from knarr.compose import checks, removal
 from knarr.compose.preparation import Prepared
 from knarr.compose.request import Output, Request
 from knarr.compose.up import Up
-from knarr.conventions.volume_checks import DELETED_PATH
 from knarr.planning.report import PlanReport
 from knarr.releasing.errors import ReleaseFailed
+from knarr.volumes.conventions.checks import DELETED_PATH
 
 from tests.support.polling import eventually
 from tests.unit.compose.editors import become_editor

@@ -8,9 +8,9 @@ from knarr.cluster.refusal import Refusal
 from knarr.compose import removal
 from knarr.compose.deployed import Deployed
 from knarr.compose.lifecycle import Lifecycle
-from knarr.conventions.volume_directories import DIRECTORIES_ANNOTATION, DirectoryReport, format_reports
 from knarr.kits.objects import name_of, uid_of
 from knarr.releasing.errors import ReleaseFailed
+from knarr.volumes.conventions.directories import DIRECTORIES_ANNOTATION, DirectoryReport, format_reports
 
 from tests.unit.compose.editors import become_editor
 from tests.unit.compose.projects import volume

@@ -10,7 +10,6 @@ from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.errors import Forbidden
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import binding
 from knarr.compose.convert import convert
 from knarr.compose.names import PART_OF
 from knarr.compose.placement.constraints import HOSTNAME
@@ -19,8 +18,9 @@ from knarr.compose.placement.templates import attract, group_label, pin, pinned_
 from knarr.compose.service import Target
 from knarr.compose.stored import Stored, service_of
 from knarr.controllers.storage.local_path import CREATED
-from knarr.conventions.volume_backups import host_of
 from knarr.kits.objects import at, is_active, name_of
+from knarr.volumes.conventions.backups import host_of
+from knarr.volumes.master import binding
 
 from tests.support.polling import eventually
 from tests.unit.compose.projects import application, bind, port, project, volume

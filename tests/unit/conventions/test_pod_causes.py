@@ -1,8 +1,8 @@
 """Goal: the cause in a pod's message is found by its code, whatever the words, and in the words of release 0.5."""
 
 import pytest
-from knarr.agent.local_volumes import VolumeUnavailable
 from knarr.conventions.pod_causes import PodCause, VolumeReport, cause_in, volume_report_in
+from knarr.volumes.disk.local_volumes import VolumeUnavailable
 
 MOUNT = 'MountVolume.SetUp failed for volume "data" : '
 

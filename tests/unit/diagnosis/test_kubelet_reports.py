@@ -7,13 +7,13 @@ from datetime import datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
-from knarr.agent.local_volumes import VolumeUnavailable
 from knarr.agent.node.status import conditions
 from knarr.client.errors import Forbidden
 from knarr.client.resources import EVENTS, NODES, PODS
 from knarr.client.wire import finish
 from knarr.conventions.pod_causes import PodCause
 from knarr.diagnosis import diagnose, run
+from knarr.volumes.disk.local_volumes import VolumeUnavailable
 
 from tests.peers.kubelet.cases.base import TIME
 from tests.peers.kubelet.compare import recorded

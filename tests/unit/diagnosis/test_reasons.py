@@ -34,7 +34,7 @@ PASSED_ON = {
 @cache
 def nodes():
     """Each node of the syntax trees, after the name of its module."""
-    shared = (PACKAGE.parent / "conventions" / name for name in ("node_faults.py", "volume_verdicts.py"))
+    shared = (PACKAGE.parent / name for name in ("conventions/node_faults.py", "volumes/conventions/verdicts.py"))
     paths = (*PACKAGE.glob("*.py"), *shared)
     return [(path.stem, node) for path in paths for node in ast.walk(ast.parse(path.read_text()))]
 

@@ -1,15 +1,15 @@
 """Goal: `why` names the faults of Ingresses, Gateways and routes, and takes no hint from an Event. Method: a reader
-with fixed objects. tests/unit/cluster/test_route_checks.py has the faults that the leading master finds."""
+with fixed objects. tests/unit/ingress/test_route_checks.py has the faults that the leading master finds."""
 
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from knarr.cluster.ingress.fault_events import _event
 from knarr.conventions.faults import ref_of
 from knarr.diagnosis import run
 from knarr.diagnosis.inquiry import Inquiry, Verdict
 from knarr.diagnosis.reader import MISSING, Event, Reader, _summarize_event
 from knarr.diagnosis.route_faults import Fault
+from knarr.ingress.fault_events import _event
 
 from tests.support.routes import gateway_object, ingress
 

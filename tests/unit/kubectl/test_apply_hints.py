@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from knarr import kubectl
 from knarr.client.kubeconfig_file import ConfigError, read
-from knarr.cluster.manifests.reader import read_manifests
 from knarr.files.documents import documents
 from knarr.files.own_files import syntax_trees
+from knarr.manifests.reader import read_manifests
 
 from tests.support.polling import eventually
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from knarr.kubectl.auth.reconcile import plan_change
+from knarr.kubectl.auth.reconcile import needed_change
 
 Object = dict[str, Any]
 
@@ -21,7 +21,7 @@ def binding(role_: str, *names: str) -> Object:
 
 def test_missing_rules_are_added() -> None:
     existing = role(rule("get list", "pods"), rule("*", "secrets"))
-    change = plan_change(existing, role(rule("get watch", "pods"), rule("get", "secrets")), remove_extra=False)
+    change = needed_change(existing, role(rule("get watch", "pods"), rule("get", "secrets")), remove_extra=False)
     assert change.operation == "update"
     assert change.missing == [rule("watch", "pods")]
     assert change.object["rules"] == [*existing["rules"], rule("watch", "pods")]
@@ -29,8 +29,8 @@ def test_missing_rules_are_added() -> None:
 
 def test_extra_rules_are_removed_only_if_wanted() -> None:
     existing, expected = role(rule("get list", "pods")), role(rule("get", "pods"))
-    assert plan_change(existing, expected, remove_extra=False).operation == "none"
-    change = plan_change(existing, expected, remove_extra=True)
+    assert needed_change(existing, expected, remove_extra=False).operation == "none"
+    change = needed_change(existing, expected, remove_extra=True)
     assert (change.operation, change.extra, change.object["rules"]) == (
         "update",
         [rule("list", "pods")],
@@ -40,12 +40,12 @@ def test_extra_rules_are_removed_only_if_wanted() -> None:
 
 def test_subresources() -> None:
     owned = role(rule("*", "*/scale"))
-    assert plan_change(owned, role(rule("get", "deployments/scale")), remove_extra=False).operation == "none"
-    assert plan_change(owned, role(rule("get", "deployments")), remove_extra=False).operation == "update"
+    assert needed_change(owned, role(rule("get", "deployments/scale")), remove_extra=False).operation == "none"
+    assert needed_change(owned, role(rule("get", "deployments")), remove_extra=False).operation == "update"
 
 
 def test_binding() -> None:
-    change = plan_change(binding("r", "a", "b"), binding("r", "b", "c"), remove_extra=False)
+    change = needed_change(binding("r", "a", "b"), binding("r", "b", "c"), remove_extra=False)
     assert [each["name"] for each in change.object["subjects"]] == ["a", "b", "c"]
-    assert plan_change(binding("r", "a"), binding("s", "a"), remove_extra=False).operation == "recreate"
-    assert plan_change(None, binding("s", "a"), remove_extra=False).operation == "create"
+    assert needed_change(binding("r", "a"), binding("s", "a"), remove_extra=False).operation == "recreate"
+    assert needed_change(None, binding("s", "a"), remove_extra=False).operation == "create"

@@ -107,7 +107,8 @@ def test_no_part_of_the_agent_has_a_client_that_the_comparison_lacks() -> None:
 
 def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> None:
     package = Path(knarr.__file__).parent
-    files = (file for part in ("agent", "network", "cluster") for file in (package / part).rglob("*.py"))
+    parts = ("agent", "network", "cluster", "images", "ingress", "manifests", "volumes")
+    files = (file for part in parts for file in (package / part).rglob("*.py"))
     assert {str(file.relative_to(package)) for file in files if "Informer(" in file.read_text()} == {
         "agent/images/sync.py",
         "agent/node/status.py",
@@ -118,16 +119,16 @@ def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> Non
         "agent/volumes/pod_certificates.py",  # only for pods with such a volume
         "agent/volumes/trust_bundles.py",  # likewise
         "cluster/api/masters.py",
-        "cluster/ingress/issuer.py",  # only on masters
+        "ingress/issuer.py",  # only on masters
         "cluster/roles/admin_tasks.py",  # likewise
-        "cluster/ingress/dual_stack.py",  # likewise
-        "cluster/ingress/fault_events.py",  # likewise
-        "cluster/ingress/monitor.py",  # likewise
-        "cluster/ingress/readiness.py",  # likewise
-        "cluster/ingress/repair.py",  # likewise
+        "ingress/dual_stack.py",  # likewise
+        "ingress/fault_events.py",  # likewise
+        "ingress/monitor.py",  # likewise
+        "ingress/readiness.py",  # likewise
+        "ingress/repair.py",  # likewise
         "cluster/roles/record_keeper.py",  # likewise
-        "cluster/volumes/scheduler.py",  # likewise
-        "cluster/volumes/service.py",  # likewise
+        "volumes/master/scheduler.py",  # likewise
+        "volumes/master/service.py",  # likewise
         "cluster/roles/node_key_follower.py",
         "network/policy/policy_watch.py",
         "network/watches.py",

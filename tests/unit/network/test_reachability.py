@@ -19,7 +19,7 @@ from knarr.diagnosis.inquiry import Inquiry
 from knarr.diagnosis.nodes import check_node
 from knarr.network.pod_routes import probes, reachability
 from knarr.network.pod_routes.probes import Answers, Target
-from knarr.network.pod_routes.reachability import PEERS_MAX, ROUNDS, SILENT_ROUNDS, Fault, Plan, Reachability
+from knarr.network.pod_routes.reachability import PEERS_MAX, ROUNDS, SILENT_ROUNDS, Fault, ProbeTargets, Reachability
 from knarr.network.pod_routes.routes import LocalNode, Peer
 
 TARGET = Target("b", "192.0.2.2", "10.244.1.1", 1450, is_tunneled=True)
@@ -54,7 +54,7 @@ async def test_only_a_lasting_fault_of_a_ready_peer_is_reported(
 ) -> None:
     monkeypatch.setattr(probes, "probe", AsyncMock(side_effect=[{TARGET: each} for each in rounds]))
     client, reported = Mock(get=AsyncMock(side_effect=[peer] * len(rounds))), list[Any]()
-    check = Reachability(client, AsyncMock(return_value=Plan("10.244.0.1", [TARGET])), reported.append)
+    check = Reachability(client, AsyncMock(return_value=ProbeTargets("10.244.0.1", [TARGET])), reported.append)
     for _ in rounds:
         await check.step()
     messages = [" ".join(pod_traffic_problem(node("a", report=each)) or ()) for each in reported]
@@ -67,7 +67,9 @@ def test_each_node_probes_a_few_and_is_probed_by_a_few() -> None:
     ranges = (IPv4Network("10.244.0.0/24"),)
     here = LocalNode(IPv4Address("192.0.2.1"), ranges, IPv4Network("192.0.2.0/24"), 1500)
     peers = [Peer(f"n{n}", IPv4Address("192.0.2.2") + n, ranges) for n in range(50)]
-    plans = [reachability.plan_probes(own.name, here, (each for each in peers if each != own)) for own in peers]
+    plans = [
+        reachability.choose_probe_targets(own.name, here, (each for each in peers if each != own)) for own in peers
+    ]
     probed = Counter(target.name for plan in plans for target in plan.targets)
     assert probed == {each.name: PEERS_MAX for each in peers}
 

@@ -15,7 +15,7 @@ from knarr.network.pod_routes import routing, rtnetlink
 from knarr.network.pod_routes.node_link import NodeLink, read_link
 from knarr.network.pod_routes.node_watch import PodRoutes
 from knarr.network.pod_routes.probes import Answers, Target, probe
-from knarr.network.pod_routes.reachability import PERIOD_SECONDS, ROUNDS, Fault, Plan, Reachability, describe
+from knarr.network.pod_routes.reachability import PERIOD_SECONDS, ROUNDS, Fault, ProbeTargets, Reachability, describe
 from knarr.network.pod_routes.routes import ROUTES, TUNNEL, parse_peer
 from knarr.network.pod_routes.routing import RESYNC_SECONDS, Router
 
@@ -149,7 +149,7 @@ def test_a_lone_node_removes_old_routes_and_then_needs_no_link(host):
     assert router.apply({}, CLUSTER) == {}
     with pytest.raises(OSError, match=r"no link in this network namespace has the node's address, 192\.0\.2\.1"):
         router.apply(NEAR, CLUSTER)
-    assert router.probe_plan() == Plan()
+    assert router.probe_targets() == ProbeTargets()
 
 
 def test_a_new_address_of_this_node_changes_the_routes_to_all(host):
@@ -172,7 +172,7 @@ def test_the_routes_of_another_pod_network_stay_while_it_is_in_use(host):
     router = settled_router(HERE | NEAR | FAR, keep_foreign=True)
     router.apply(peer("late", "192.0.2.4", 3, mtu=1500), CLUSTER, keep_foreign=True)
     assert [host.routes[f"10.244.{n}.0/24"][0] for n in (1, 2, 3)] == ["192.0.2.9", "10.244.2.0", "192.0.2.9"]
-    assert router.probe_plan() == Plan() and not host.local_routes
+    assert router.probe_targets() == ProbeTargets() and not host.local_routes
     host.set_route("10.244.2.0/24", ("192.0.2.9", 2, 107))
     host.set_neighbour("10.244.2.0", (socket.AF_INET, host.links[TUNNEL].index, "10.244.2.0", "02:00:00:00:00:09"))
     router.apply({}, CLUSTER, keep_foreign=True)
@@ -183,21 +183,21 @@ def test_the_routes_of_another_pod_network_stay_while_it_is_in_use(host):
 
 
 def test_the_gateway_is_held_while_there_are_peers_to_probe(host):
-    assert Router("here", always_tunnel=False).probe_plan() == Plan()
+    assert Router("here", always_tunnel=False).probe_targets() == ProbeTargets()
     silent = peer("silent", "192.0.2.5", 4, mtu=1500, answers_probes=False)
     overlapping = peer("overlapping", "192.0.2.6", 0, mtu=1500)
     router = settled_router(peer("here", "192.0.2.1", 0, mtu=1500) | NEAR | silent | overlapping)
-    assert (router.probe_plan(), host.local_routes) == (Plan("10.244.0.1", []), [])
+    assert (router.probe_targets(), host.local_routes) == (ProbeTargets("10.244.0.1", []), [])
     router.apply(peer("near", "192.0.2.2", 1, mtu=1400) | peer("far", "198.51.100.3", 2, mtu=9000), CLUSTER)
     far, near = (
         Target("far", "198.51.100.3", "10.244.2.1", 1450, True),
         Target("near", "192.0.2.2", "10.244.1.1", 1400, False),
     )
-    assert router.probe_plan() == Plan("10.244.0.1", [far, near])
+    assert router.probe_targets() == ProbeTargets("10.244.0.1", [far, near])
     router.apply({}, CLUSTER)
     assert host.local_routes == ["10.244.0.1"]
     router.apply(NEAR | FAR, CLUSTER)
-    assert (router.probe_plan().targets, host.local_routes) == ([], [])
+    assert (router.probe_targets().targets, host.local_routes) == ([], [])
 
 
 def test_removal_leaves_only_the_routes_of_others(host):
@@ -301,7 +301,7 @@ async def test_probes_tell_what_passes(host, ping_bytes, gateway, address, expec
 @on_jumping_clock
 async def test_a_lasting_loss_is_reported_until_packets_pass_and_a_failed_round_changes_nothing(host, api):
     async def plan():
-        return Plan("10.244.0.1", [TARGET])
+        return ProbeTargets("10.244.0.1", [TARGET])
 
     reports = []
     api.add(node("near", "192.0.2.2", "10.244.1.0/24"))

@@ -106,7 +106,7 @@ def check(pod: v1.Pod) -> None:
     pod["status"] = {"conditions": [{"type": "Ready", "reson": ""}]}  # wrong
 """
 STATUS_PROGRAM = """
-from knarr.cluster.status.document import Status
+from knarr.status.document import Status
 
 def check_status(report: Status) -> None:
     report["node"]["reason"] = report["roles"]["agent"].get("starting", "")

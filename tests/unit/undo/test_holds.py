@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 from knarr.client.history import Gap
-from knarr.conventions import volume_tasks
 from knarr.undo import UndoPlan
 from knarr.undo.facts import BinSearch
 from knarr.undo.holds import without_unsafe
 from knarr.undo.needed_data import find_needs
 from knarr.undo.planner import make_plan, without_refused
 from knarr.values import merged
+from knarr.volumes.conventions import tasks as volume_tasks
 
 from tests.unit.undo.stories import ENTRY, LATER, START, Story, check, key_of, new, terminating, with_uid
 from tests.unit.undo.test_claims import CLAIM, CREATE, volume

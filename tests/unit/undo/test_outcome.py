@@ -9,11 +9,11 @@ from knarr.client.command_headers import one_command
 from knarr.client.errors import ConnectionFailed, Forbidden
 from knarr.client.resources import CONFIG_MAPS
 from knarr.client.wire import finish
-from knarr.conventions import volume_tasks
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
 from knarr.undo import UndoPlan, obstacles, outcome, run
 from knarr.undo.run import Request, undo
+from knarr.volumes.conventions import tasks as volume_tasks
 
 from tests.unit.undo.test_round_trips import client, cluster, config_map, last_entry
 

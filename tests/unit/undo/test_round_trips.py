@@ -22,11 +22,11 @@ from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.resources import CONFIG_MAPS
 from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
-from knarr.conventions import volume_tasks
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
 from knarr.undo import UndoFailed
 from knarr.undo.reversal import editable
+from knarr.volumes.conventions import tasks as volume_tasks
 
 from tests.support.polling import eventually
 from tests.unit.undo.manifests import DEFINITION, KINDS, RBAC, manifest

@@ -6,13 +6,13 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from knarr.client.bin_forecast import BinProblem
 from knarr.client.errors import NotFound
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
 from knarr.undo import outcome, run
 from knarr.values import merged
+from knarr.volumes.bin_forecast import BinProblem
 
 from tests.support.polling import eventually
 from tests.unit.undo import test_operators as live

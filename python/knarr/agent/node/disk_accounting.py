@@ -13,16 +13,16 @@ from knarr.kits import tree
 from knarr.kits.shares import TENANT
 from knarr.kits.system.presence import exists
 from knarr.kits.tree import disk_usage
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
+from knarr.volumes.disk.sizes import VolumeSizes
 
 from ..host.cgroups import Cgroups
-from ..local_volumes import LocalVolumes, Record
 from ..pods.podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir, sidecar_limits_marker
 from ..pods.resources import pod_total
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Image, Runtime
 from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
 from .pressure import NamespaceUsage, Observation, PodDiskUsage, Usage, is_critical, resource
-from .volume_sizes import VolumeSizes
 
 Stats = Mapping[str, ContainerStats]
 IMAGE_USERS_MAX = 100

@@ -3,9 +3,10 @@
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from knarr.kits.tasks import report_healthy
 from knarr.kits.ticks import until_tick
@@ -14,12 +15,21 @@ from ..events import NodeRecorder
 from ..pods.worker import PodWorker
 from ..runtime import ContainerState, Runtime
 from . import pressure
-from .bin_reclaimer import BinReclaimer
 from .disk_accounting import DiskAccounting
 from .disk_shares import FLOOR_FRACTION, FORECAST_SECONDS, GRACE_FRACTION, KILL_SECONDS, DiskShares, Forecast
 from .pressure import NamespaceUsage, Observation
 
 POLL_SECONDS, FAST_POLL_SECONDS = 1.0, 0.1
+
+
+class Reclaimer(Protocol):
+    """Frees disk space before any pod is evicted. The bin of local volumes has one."""
+
+    @property
+    def is_busy(self) -> bool: ...
+
+    async def make_room(self, signals: Iterable[str], thresholds: Mapping[str, str]) -> list[str]:
+        """Free space for these disk signals. Returns the signals for which pods must be evicted."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,7 +41,7 @@ class DiskMonitor:
     workers: Callable[[], Sequence[PodWorker]]
     recorder: NodeRecorder
     remove_garbage: Callable[[], Awaitable[object]]
-    bin: BinReclaimer
+    bin: Reclaimer
     report_changed: Callable[[], None]
     _forecasts: defaultdict[str, Forecast] = field(default_factory=lambda: defaultdict(Forecast))  # by signal
 

@@ -28,8 +28,8 @@ from ..pods.podspec import NodeFacts, cgroup
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Runtime, RuntimeCallError
 from . import pressure
-from .bin_reclaimer import BinReclaimer
 from .disk_accounting import DiskAccounting
+from .disk_monitor import Reclaimer
 from .disk_shares import RESCAN_FRACTION, DiskShares
 from .machine import eviction_thresholds, measure, unreserved_resources
 from .pressure import Observation, Usage
@@ -57,7 +57,7 @@ class Housekeeper:
         cgroups: Cgroups | None,
         disk: DiskAccounting,
         shares: DiskShares,
-        reclaimer: BinReclaimer,
+        reclaimer: Reclaimer,
         node: NodeStatus,
         pressures: pressure.Pressures,
         remove_dead_containers: Callable[[], Awaitable[None]],

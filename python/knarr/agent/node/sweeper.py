@@ -8,11 +8,11 @@ from pathlib import Path
 from knarr.kits.restic import remove_other_caches
 from knarr.kits.tasks import report_healthy
 from knarr.kits.ticks import until_tick
+from knarr.volumes.disk.local_volumes import LocalVolumes
 
 from ..daemons.blocked_commands import end_blocked_commands
 from ..daemons.containerd import Containerd
 from ..daemons.stray_shims import StrayShims
-from ..local_volumes import LocalVolumes
 from ..volumes import handover, in_disk_thread
 from .orphans import OrphanRemover
 

@@ -6,10 +6,10 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
 from knarr.kits.system.directory_probe import Directory
+from knarr.volumes.node.bin_reclaimer import BinReclaimer
 
 from ..config import restic_caches
 from ..images.space_requests import SpaceRequests
-from ..node.bin_reclaimer import BinReclaimer
 from ..node.directory_watch import DirectoryWatch
 from ..node.disk_accounting import DiskAccounting
 from ..node.disk_monitor import DiskMonitor

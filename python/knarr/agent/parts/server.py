@@ -8,6 +8,9 @@ from functools import cache, partial
 from knarr.client.resources import NODES
 from knarr.conventions.container_troubles import Trouble
 from knarr.kits.prometheus import render_text
+from knarr.volumes.node.inventory import VolumeInventory
+lazy from knarr.volumes.node.jobs.jobs import VolumeJobs
+lazy from knarr.volumes.node.jobs.node import Node
 
 from ..companion import Companion
 from ..config import AgentConfig
@@ -15,7 +18,6 @@ from ..credentials import Credentials
 from ..images.early_pulls import EarlyPulls
 from ..images.lazy_store import open_store
 from ..log_store.search import LogSearches
-from ..node.volume_inventory import VolumeInventory
 from ..server import node_metrics
 from ..server.access import Access
 from ..server.dispatch import NodeApi
@@ -30,8 +32,6 @@ from .runtime import RuntimeParts
 from .volumes import VolumeParts
 lazy from ..images.sync import unnamed_image_ids
 lazy from ..server.pod_network import PodNetworkChecks
-lazy from ..volume_jobs.jobs import VolumeJobs
-lazy from ..volume_jobs.node import Node
 
 
 @dataclass(frozen=True, kw_only=True)

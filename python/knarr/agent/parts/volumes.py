@@ -6,15 +6,15 @@ from dataclasses import dataclass
 from functools import partial
 
 from knarr.kits.tasks import Latch
+from knarr.volumes.disk.local_volumes import LocalVolumes
+from knarr.volumes.disk.sizes import VolumeSizes
+from knarr.volumes.node.bin_keeper import BinKeeper
+from knarr.volumes.node.meter import VolumeMeter
+from knarr.volumes.node.report import VolumeReport
+from knarr.volumes.node.watch import VolumeWatch
 
 from ..host import kubelet_directories
 from ..images.unpacked import UnpackedImages
-from ..local_volumes import LocalVolumes
-from ..node.bin_keeper import BinKeeper
-from ..node.volume_meter import VolumeMeter
-from ..node.volume_report import VolumeReport
-from ..node.volume_sizes import VolumeSizes
-from ..node.volume_watch import VolumeWatch
 from ..volumes.csi.manager import CsiManager
 from ..volumes.pod_certificates import PodCertificates
 from ..volumes.trust_bundles import TrustBundles

@@ -34,8 +34,8 @@ from knarr.kits.crypto.pem import key_id_of_token
 from knarr.kits.tasks import TaskSet
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.pods import Placement
+from knarr.volumes.disk import claim_metadata
 
-from .. import claim_metadata
 from ..pools import Pools
 from ..volumes import Token, VolumeError
 from .env import ConfigError

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from knarr.client.protocol import Client
+from knarr.volumes.disk.local_volumes import LocalVolumes
 
 from ..devices.manager import DeviceManager, LazyClaims
 from ..events import NodeRecorder
@@ -13,7 +14,6 @@ from ..host.cgroups import Cgroups
 from ..host.pid_shares import PidShares
 from ..images.pull import ImagePuller
 from ..images.unpacked import UnpackedImages
-from ..local_volumes import LocalVolumes
 from ..log_store.collector import LogCollector
 from ..pools import Pools
 from ..runtime import Runtime

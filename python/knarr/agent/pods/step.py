@@ -133,7 +133,7 @@ class Decision:
 
 
 @dataclass
-class _Plan:
+class _DecisionBuilder:
     """A Decision that is being built."""
 
     actions: list[Action]
@@ -154,13 +154,13 @@ def step(pod: v1.Pod, observed: ObservedState, now: float) -> Decision:
     if observed.is_draining:
         return Decision()
     if is_terminating(pod) or observed.gone or observed.rejection is not None:
-        return _plan_termination(pod, observed)
+        return _decide_termination(pod, observed)
     status = pod.get("status") or {}
     if status.get("phase") in ("Succeeded", "Failed") or observed.cleaned:
         # The deadline does not apply to a pod that has already ended.
-        return _plan_termination(pod, observed)
+        return _decide_termination(pod, observed)
     if observed.shutdown_grace is not None:
-        return Decision(_plan_stop(pod, observed))
+        return Decision(_decide_stop(pod, observed))
     wake = math.inf
     deadline = pod["spec"].get("activeDeadlineSeconds")
     if deadline is not None and (began := seconds_or_zero(status.get("startTime"))):
@@ -171,10 +171,10 @@ def step(pod: v1.Pod, observed: ObservedState, now: float) -> Decision:
         return Decision(tuple(KillContainer(c.id, c.name, 0, "killing") for c in superseded), wake_at=wake)
     if must_restart_all(pod, observed):
         return Decision((Supersede(),), wake_at=wake)
-    return _plan_running_pod(pod, observed, now, wake)
+    return _decide_running_pod(pod, observed, now, wake)
 
 
-def _plan_kills(pod: v1.Pod, alive: Sequence[tuple[str, Container]], grace: int) -> tuple[KillContainer, ...]:
+def _decide_kills(pod: v1.Pod, alive: Sequence[tuple[str, Container]], grace: int) -> tuple[KillContainer, ...]:
     """Plan kills with one shared grace period. A sidecar's kill waits for main containers and later sidecars."""
     if not alive:
         return ()
@@ -185,19 +185,19 @@ def _plan_kills(pod: v1.Pod, alive: Sequence[tuple[str, Container]], grace: int)
     return tuple(KillContainer(c.id, n, grace, f"Stopping container {n}", held=n in held) for n, c in alive)
 
 
-def _plan_stop(pod: v1.Pod, observed: ObservedState) -> tuple[Action, ...]:
+def _decide_stop(pod: v1.Pod, observed: ObservedState) -> tuple[Action, ...]:
     """Stop the containers first, and then the sandboxes. Returns nothing when all have stopped."""
     grace = 1 if observed.gone and not is_terminating(pod) else grace_seconds(pod)
     if observed.rejection is not None and observed.rejection.grace is not None:
         grace = min(grace, observed.rejection.grace)
     if observed.shutdown_grace is not None:
         grace = min(grace, observed.shutdown_grace)
-    kills = _plan_kills(pod, observed.all_running(), max(grace, 1))  # At least 1 s, so that preStop hooks start.
+    kills = _decide_kills(pod, observed.all_running(), max(grace, 1))  # At least 1 s, so that preStop hooks start.
     return kills or tuple(StopSandbox(s.id) for s in observed.sandboxes if s.ready or s.id in observed.dead)
 
 
-def _plan_termination(pod: v1.Pod, observed: ObservedState) -> Decision:
-    if stops := _plan_stop(pod, observed):
+def _decide_termination(pod: v1.Pod, observed: ObservedState) -> Decision:
+    if stops := _decide_stop(pod, observed):
         return Decision(stops)
     if not observed.cleaned:
         return Decision((Cleanup(),))
@@ -206,7 +206,7 @@ def _plan_termination(pod: v1.Pod, observed: ObservedState) -> Decision:
     return Decision()
 
 
-def _plan_running_pod(pod: v1.Pod, observed: ObservedState, now: float, wake: float) -> Decision:
+def _decide_running_pod(pod: v1.Pod, observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     newest = observed.sandboxes[0] if observed.sandboxes else None
     usable = newest is not None and newest.ready and (bool(newest.ips) or bool(spec.get("hostNetwork")))
@@ -214,7 +214,7 @@ def _plan_running_pod(pod: v1.Pod, observed: ObservedState, now: float, wake: fl
     strays = [
         (n, c) for n, c in observed.all_running() if newest is None or not usable or not _is_in_sandbox(newest, c)
     ]
-    if kills := _plan_kills(pod, strays, grace_seconds(pod)):
+    if kills := _decide_kills(pod, strays, grace_seconds(pod)):
         return Decision(kills, wake_at=wake)
     stale = [s for s in observed.sandboxes if s.ready and (s is not newest or not usable)]
     if not usable:
@@ -223,21 +223,21 @@ def _plan_running_pod(pod: v1.Pod, observed: ObservedState, now: float, wake: fl
     if stale:
         return Decision(tuple(StopSandbox(s.id) for s in stale), wake_at=wake)
     if not usable:
-        return _plan_new_sandbox(pod, observed, now, wake)
-    plan = _Plan(_plan_pruning(observed), {}, wake)
-    initialized = _plan_init_containers(pod, observed, now, plan)
+        return _decide_new_sandbox(pod, observed, now, wake)
+    builder = _DecisionBuilder(_decide_pruning(observed), {}, wake)
+    initialized = _decide_init_containers(pod, observed, now, builder)
     if not initialized and init_failed_permanently(pod, observed):
-        actions = *_plan_pruning(observed), *_plan_termination(pod, observed).actions
-        return Decision(actions, plan.waiting, plan.wake_at)
+        actions = *_decide_pruning(observed), *_decide_termination(pod, observed).actions
+        return Decision(actions, builder.waiting, builder.wake_at)
     # Ephemeral containers do not wait for init containers, because somebody may want to debug an init container.
     # An ephemeral container runs only once, even if the runtime has lost its record.
     reported = (pod.get("status") or {}).get("ephemeralContainerStatuses") or ()
     ran = {each["name"] for each in reported if {"running", "terminated"} & set(each.get("state") or ())}
     for ephemeral in spec.get("ephemeralContainers") or ():
         if observed.newest(ephemeral["name"]) is None and ephemeral["name"] not in ran and not observed.beyond_limit:
-            _plan_start(pod, ephemeral, observed, now, plan)
+            _decide_start(pod, ephemeral, observed, now, builder)
     if not initialized:
-        return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
+        return Decision(tuple(builder.actions), builder.waiting, builder.wake_at)
     kept = 0
     held = False
     for container in spec["containers"]:
@@ -248,28 +248,28 @@ def _plan_running_pod(pod: v1.Pod, observed: ObservedState, now: float, wake: fl
             kept += 1
             held = held or current.id in observed.hooks
             if kill is not None:
-                plan.actions.append(kill)
+                builder.actions.append(kill)
             continue
         if should_restart(pod, container, current) or name in observed.restarting:
             kept += 1
             if held:
                 continue
-            starts = _plan_start(pod, container, observed, now, plan)
+            starts = _decide_start(pod, container, observed, now, builder)
             # Hold back the later containers, because they may need this container's postStart hook to finish first.
             held = starts and bool((container.get("lifecycle") or {}).get("postStart"))
     if kept == 0:
         # All containers are done, so sidecars and the sandbox are not needed any more.
-        return Decision((*_plan_pruning(observed), *_plan_termination(pod, observed).actions), {}, plan.wake_at)
-    return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
+        return Decision((*_decide_pruning(observed), *_decide_termination(pod, observed).actions), {}, builder.wake_at)
+    return Decision(tuple(builder.actions), builder.waiting, builder.wake_at)
 
 
-def _plan_new_sandbox(pod: v1.Pod, observed: ObservedState, now: float, wake: float) -> Decision:
+def _decide_new_sandbox(pod: v1.Pod, observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     attempt = max((s.attempt for s in observed.sandboxes), default=-1) + 1
     if observed.containers and attempt:
         is_done = not any(should_restart(pod, c, observed.current(c["name"])) for c in spec["containers"])
         if is_done or init_failed_permanently(pod, observed):
-            return Decision(_plan_termination(pod, observed).actions, wake_at=wake)
+            return Decision(_decide_termination(pod, observed).actions, wake_at=wake)
         if runs_once(pod):
             return Decision((Reject(SANDBOX_LOST),))
     if observed.volumes_failed:
@@ -283,7 +283,7 @@ def _is_in_sandbox(sandbox: Sandbox, container: Container) -> bool:
     return container.sandbox_id in ("", sandbox.id)
 
 
-def _plan_init_containers(pod: v1.Pod, observed: ObservedState, now: float, plan: _Plan) -> bool:
+def _decide_init_containers(pod: v1.Pod, observed: ObservedState, now: float, builder: _DecisionBuilder) -> bool:
     """Plan the init containers in order. Returns whether the main containers may start."""
     spec = pod["spec"]
     main_began = any(
@@ -298,13 +298,13 @@ def _plan_init_containers(pod: v1.Pod, observed: ObservedState, now: float, plan
         if is_sidecar(container):
             if current is not None and current.state is ContainerState.RUNNING:
                 if kill := _kill_if_needed(pod, container, current, observed):
-                    plan.actions.append(kill)
+                    builder.actions.append(kill)
                 probe = observed.probes.get(current.id)
                 started = probe.started if probe is not None else "startupProbe" not in container
                 if (started and current.id not in observed.hooks) or main_began:
                     continue
                 return False
-            _plan_start(pod, container, observed, now, plan)
+            _decide_start(pod, container, observed, now, builder)
             if main_began:
                 continue
             return False
@@ -317,7 +317,7 @@ def _plan_init_containers(pod: v1.Pod, observed: ObservedState, now: float, plan
                 continue
             if not restarts_after(pod, container, current.exit_code, failed=True):
                 return False
-        _plan_start(pod, container, observed, now, plan)
+        _decide_start(pod, container, observed, now, builder)
         return False
     return True
 
@@ -345,7 +345,9 @@ def _kill_if_needed(
     return KillContainer(current.id, name, grace, message, reason, restarts=restarts)
 
 
-def _plan_start(pod: v1.Pod, container: v1.Container, observed: ObservedState, now: float, plan: _Plan) -> bool:
+def _decide_start(
+    pod: v1.Pod, container: v1.Container, observed: ObservedState, now: float, builder: _DecisionBuilder
+) -> bool:
     """Plan the container's start, or the time to try again. Returns whether it starts now."""
     name = container["name"]
     if not observed.volumes_ready:
@@ -353,11 +355,11 @@ def _plan_start(pod: v1.Pod, container: v1.Container, observed: ObservedState, n
         return False
     failure = observed.failures.get(name)
     if failure is not None and now < failure.retry_at:
-        plan.wake_at = min(plan.wake_at, failure.retry_at)
+        builder.wake_at = min(builder.wake_at, failure.retry_at)
         return False
     newest = observed.newest(name)
     if newest is None:
-        plan.actions.append(StartContainer(name, next_restart_count(pod, name)))
+        builder.actions.append(StartContainer(name, next_restart_count(pod, name)))
         return True
     held = observed.backoffs.get(name)
     # If its start was interrupted, a container has no finish time. Its back-off then counts from that start.
@@ -368,16 +370,16 @@ def _plan_start(pod: v1.Pod, container: v1.Container, observed: ObservedState, n
     elif now < finished + held.delay:
         text = f"back-off {format_go_duration(int(held.delay))} restarting failed container={name} pod={log_name(pod)}"
         until = finished + held.delay
-        plan.waiting[name] = Failure("CrashLoopBackOff", text, until)
-        plan.wake_at = min(plan.wake_at, until)
+        builder.waiting[name] = Failure("CrashLoopBackOff", text, until)
+        builder.wake_at = min(builder.wake_at, until)
         return False
     else:
         backoff = CrashBackoff(min(held.delay * 2, observed.backoff_max), now)
-    plan.actions.append(StartContainer(name, restart_count(newest) + 1, backoff))
+    builder.actions.append(StartContainer(name, restart_count(newest) + 1, backoff))
     return True
 
 
-def _plan_pruning(observed: ObservedState) -> list[Action]:
+def _decide_pruning(observed: ObservedState) -> list[Action]:
     """Plan the removal of all but the newest two runs of each container, and of old sandboxes without containers."""
     actions: list[Action] = []
     used: set[str] = set()

@@ -33,13 +33,13 @@ from knarr.kits import prometheus
 from knarr.kits.process_metrics import process_metrics
 from knarr.kits.system.presence import exists
 from knarr.logs.query import LogQuery
+from knarr.volumes.disk.listed_claims import has_unknown_claim
+from knarr.volumes.disk.local_volumes import LocalVolumes
 
 from ..host import disk_io
 from ..host.cgroups import Cgroups
-from ..local_volumes import LocalVolumes
 from ..log_store.search import CONTENT_TYPE, TooManySearches
 from ..node.machine import Machine, read_cpu_ns
-from ..node.volume_report import has_unknown_claim
 from ..pods.container_start import log_path
 from ..pods.podspec import AGENT_LABEL, NodeFacts, cgroup, every_container
 from ..pods.status import RESTARTING_ALL, STATUS_LISTS, restart_count

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from knarr._released import accepts_legacy_order
 from knarr.kits.system.presence import exists
+from knarr.volumes.disk.local_volumes import LocalVolumes
 
 from ..images.unpacked import UnpackedImages
-from ..local_volumes import LocalVolumes
 from ..pods.env import Sources
 from ..pools import Pools
 from .csi.manager import CsiManager

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kits.system.presence import exists, is_dir
+from knarr.volumes.disk import claim_metadata
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 
-from .. import claim_metadata
-from ..local_volumes import LocalVolumes, Record
 from ..pods.security import UID_MAX
 from . import pod_paths
 from .base import Budget, Context, Volume

@@ -17,8 +17,7 @@ from typing import Final
 
 from knarr.kits import tree
 from knarr.kits.system.presence import is_dir, is_symlink
-
-from ..volume_jobs.changes import sync
+from knarr.volumes.disk.changes import sync
 
 COPYING: Final = ".knarr-copying"
 COPIED: Final = ".knarr-copied"

@@ -47,7 +47,7 @@ def local_api_services(kinds: Iterable[Object]) -> dict[str, Object]:
     return found
 
 
-def plan_writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, starting: bool) -> Iterator[Write]:
+def needed_writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, starting: bool) -> Iterator[Write]:
     """The writes that turn `existing` into `desired`. `starting` means that this master has just become leader."""
 
     def is_managed(api_service: Object) -> bool:
@@ -113,7 +113,7 @@ class LocalApiServiceWriter:
         local = fenced_client(self._registry.local, term)
         current = term, sum("custom" not in each for each in kinds)
         try:
-            for write in plan_writes(local_api_services(kinds), existing, starting=current != self._started):
+            for write in needed_writes(local_api_services(kinds), existing, starting=current != self._started):
                 with contextlib.suppress(AlreadyExists, Conflict, NotFound):  # The next `notify` causes a retry.
                     _send_write(local, write)
                     if write[0] == "create" and current == self._started:

@@ -21,10 +21,10 @@ from knarr import codec
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Reads, Request, Response
 from knarr.apiserver.usage import fetch_from_agent, is_hollow
-from knarr.conventions.volume_checks import DELETED_PATH, DeletedVolume
 from knarr.errors import BadRequest, NotFound, StatusError
 from knarr.kits.objects import Object, annotations_of, at, is_ready, name_of
 from knarr.kits.text.timestamps import seconds_or_zero
+from knarr.volumes.conventions.checks import DELETED_PATH, DeletedVolume
 lazy from knarr import _core
 
 _CLAIMS: Final = "persistentvolumeclaims"

@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Reads, Request, Response
 from knarr.apiserver.local import Local
-from knarr.conventions.volume_checks import MISSING_PATH, MissingVolume
 from knarr.errors import NotFound, StatusError
 from knarr.kits.objects import Object, at, name_of, uid_of
-lazy from knarr.conventions import volume_tasks
+from knarr.volumes.conventions.checks import MISSING_PATH, MissingVolume
 lazy from knarr.conventions.faults import is_lasting
-lazy from knarr.conventions.volume_backups import host_of, is_local_path
-lazy from knarr.conventions.volume_verdicts import MISSING, VolumeFacts, claim_ref, judge_claim
+lazy from knarr.volumes.conventions import tasks as volume_tasks
+lazy from knarr.volumes.conventions.backups import host_of, is_local_path
+lazy from knarr.volumes.conventions.verdicts import MISSING, VolumeFacts, claim_ref, judge_claim
 
 
 def get_missing_volumes(context: RouteContext, request: Request) -> Response:

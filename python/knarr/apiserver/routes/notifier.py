@@ -1,6 +1,6 @@
 """/knarr/v1/notifier: how the notifiers of several masters share what they have reported. It needs no majority.
 
-The server only passes the documents on. cluster/notifications/peers.py reads them.
+The server only passes the documents on. notifications/peers.py reads them.
 """
 
 from typing import Final

@@ -4,13 +4,14 @@ from typing import Any
 
 import click
 
+from knarr import checks
+from knarr.checks.result import Result
 from knarr.cli import options
 from knarr.cli.colors import highlight
-from knarr.cluster import checks, startup
-from knarr.cluster.checks.result import Result
+from knarr.cluster import startup
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status.sources import host_checks
 from knarr.kits.text.printing import echo
+from knarr.status.sources import host_checks
 
 
 @click.command()

@@ -7,10 +7,10 @@ from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import lifecycle
 from knarr.cluster.config import load, resolve_data_dir, saved_settings
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status.lost_key import last_copy_in_memory
-from knarr.cluster.status.open_files import require_no_last_copies
 from knarr.kits.log_format import log_to_stderr
 from knarr.kits.system.terminal import is_interactive
+from knarr.status.lost_key import last_copy_in_memory
+from knarr.status.open_files import require_no_last_copies
 lazy from knarr.cluster.hosts import deletion
 
 

@@ -8,7 +8,7 @@ from knarr.cli import options
 from knarr.cluster.config import load as load_config
 from knarr.cluster.lifecycle import say_on_stderr
 from knarr.kits.text.printing import echo
-lazy from knarr.cluster import builder_copies, image_builders, images
+lazy from knarr.images import builder_copies, builders, loading
 
 
 @click.group()
@@ -31,9 +31,9 @@ def load(archive: str | None, name: str | None, nodes: tuple[str, ...], data_dir
     if (archive is None) == (name is None):
         raise click.UsageError("name either an archive or --from-docker NAME")
     if name is not None:
-        image_builders.load_from_docker(load_config(data_dir), name, nodes, say_on_stderr)
+        builders.load_from_docker(load_config(data_dir), name, nodes, say_on_stderr)
     elif archive is not None:
-        images.load(load_config(data_dir), archive, nodes, say_on_stderr)
+        loading.load(load_config(data_dir), archive, nodes, say_on_stderr)
 
 
 @command.command()
@@ -56,8 +56,8 @@ def build(
     data_dir: str | None,
 ) -> None:
     """Build the Dockerfile of a folder with this machine's Docker or buildah, and load the image onto all nodes."""
-    recipe = image_builders.Recipe(folder, file, arguments, target)
-    image_builders.build(load_config(data_dir), recipe, name, nodes, say_on_stderr)
+    recipe = builders.Recipe(folder, file, arguments, target)
+    builders.build(load_config(data_dir), recipe, name, nodes, say_on_stderr)
 
 
 @command.command("list")
@@ -65,7 +65,7 @@ def build(
 def list_(data_dir: str | None) -> None:
     """List the loaded images."""
     rows = [("IMAGE", "DIGEST", "SIZE", "NODES")]
-    for entry, loaded_nodes, wanted in images.list_images(load_config(data_dir)):
+    for entry, loaded_nodes, wanted in loading.list_images(load_config(data_dir)):
         digest = entry.digest.removeprefix("sha256:")[:12]
         rows.append((entry.name, digest, f"{entry.size / 1e6:.1f} MB", f"{loaded_nodes}/{wanted}"))
     width = [max(len(row[i]) for row in rows) for i in range(4)]
@@ -79,7 +79,7 @@ def list_(data_dir: str | None) -> None:
 def remove(names: tuple[str, ...], data_dir: str | None) -> None:
     """Remove loaded images from all nodes."""
     config = load_config(data_dir)
-    images.remove(config, names, say_on_stderr)
+    loading.remove(config, names, say_on_stderr)
     builder_copies.remove_old(config, say_on_stderr)
 
 
@@ -89,7 +89,7 @@ def remove(names: tuple[str, ...], data_dir: str | None) -> None:
 def prune(dry_run: bool, data_dir: str | None) -> None:
     """Remove the loaded images that no pod, workload or kept revision names, from all nodes."""
     config = load_config(data_dir)
-    unused = images.prune(config, dry_run)
+    unused = loading.prune(config, dry_run)
     for entry in unused:
         echo(f"{entry.name} {'would be removed' if dry_run else 'removed'}")
     if not unused:

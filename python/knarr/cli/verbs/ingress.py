@@ -6,12 +6,12 @@ import click
 
 from knarr.cli import options
 from knarr.cluster.config import load
-from knarr.cluster.ingress.settings import IMAGE
+from knarr.ingress.settings import IMAGE
 from knarr.kits.text.printing import echo
-lazy from knarr.cluster.ingress import install
-lazy from knarr.cluster.ingress.crashes import find_crash
-lazy from knarr.cluster.ingress.options import parse_options, parse_traefik_args
-lazy from knarr.cluster.status import ingress_status
+lazy from knarr.ingress import install
+lazy from knarr.ingress.crashes import find_crash
+lazy from knarr.ingress.options import parse_options, parse_traefik_args
+lazy from knarr.status import ingress_status
 
 
 @click.group()

@@ -5,11 +5,11 @@ import click
 from knarr.cli import options
 from knarr.cluster.config import load
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status.roles import describe_roles
 from knarr.cluster.supervision import log_level
 from knarr.cluster.supervision.processes import find_by_command_line, supervisor_of
 from knarr.kits.log_format import LEVELS
 from knarr.kits.text.printing import echo
+from knarr.status.roles import describe_roles
 
 
 @click.command()

@@ -5,10 +5,10 @@ import click
 from knarr.cli import options
 from knarr.cluster import startup
 from knarr.cluster.config import Config, load
-from knarr.cluster.notifications import trial
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision.processes import supervisor_of
 from knarr.kits.text.printing import echo
+from knarr.notifications import trial
 
 
 @click.group()

@@ -16,7 +16,8 @@ from knarr.cluster.hosts.membership import expects_heartbeats
 from knarr.cluster.pki.rotation_state import RETIRED
 from knarr.cluster.pod_ranges import shortage_findings
 from knarr.cluster.settings import store_quota
-from knarr.cluster.status import (
+from knarr.kits.text.printing import echo, join_lines, print_data
+from knarr.status import (
     address_status,
     audit_status,
     backup_risks,
@@ -37,15 +38,14 @@ from knarr.cluster.status import (
     upgrade_status,
     volume_status,
 )
-from knarr.cluster.status.findings import CLUSTER
-from knarr.cluster.status.sources import Scope
-from knarr.cluster.status.survey import Survey
-from knarr.cluster.status.verdict import judge
-from knarr.kits.text.printing import echo, join_lines, print_data
+from knarr.status.findings import CLUSTER
+from knarr.status.sources import Scope
+from knarr.status.survey import Survey
+from knarr.status.verdict import judge
 lazy from knarr.diagnosis.report import Diagnosis
 
 if TYPE_CHECKING:
-    from knarr.cluster.status.document import Master, Status
+    from knarr.status.document import Master, Status
 
 
 @click.command()

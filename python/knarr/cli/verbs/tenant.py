@@ -7,16 +7,16 @@ import click
 
 from knarr.cli.global_flags import connection_flags, open_connection
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.tenants.settings import ALL_NAMESPACES, LEVELS, Tenant, check_namespace, parse_changes
 from knarr.kits.text.printing import echo, print_data
+from knarr.tenants.settings import ALL_NAMESPACES, LEVELS, Tenant, check_namespace, parse_changes
 lazy from knarr.client.errors import ApiError
 lazy from knarr.client.http import HttpClient
 lazy from knarr.client.kubeconfig import ConfigError
 lazy from knarr.client.wire import Blocking
-lazy from knarr.cluster.tenants.install import install
-lazy from knarr.cluster.tenants.objects import all_objects
-lazy from knarr.cluster.tenants.settings import NAME
 lazy from knarr.codec import yaml_dump
+lazy from knarr.tenants.install import install
+lazy from knarr.tenants.objects import all_objects
+lazy from knarr.tenants.settings import NAME
 
 _Function = Callable[..., Any]
 _DEFAULTS = Tenant("")

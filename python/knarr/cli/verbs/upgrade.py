@@ -8,10 +8,10 @@ from knarr.cli import options
 from knarr.client.errors import NotFound
 from knarr.cluster.api.admin_client import call, require_master, translate_api_errors
 from knarr.cluster.config import Config, load
-from knarr.cluster.ingress import install
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status import ingress_status
+from knarr.ingress import install
 from knarr.kits.text.printing import echo
+from knarr.status import ingress_status
 
 _TRAEFIK_SECONDS_MAX: Final = 300
 

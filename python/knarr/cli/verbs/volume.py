@@ -22,11 +22,11 @@ lazy from knarr.client.protocol import Client
 lazy from knarr.cluster.api.admin_client import admin_connection, require_master
 lazy from knarr.cluster.config import load
 lazy from knarr.cluster.settings.volume_backup_settings import parse_password
-lazy from knarr.cluster.volumes import commands, listing, password_command
-lazy from knarr.cluster.volumes.documents import BackupRow, Options
-lazy from knarr.cluster.volumes.tasks import Request
 lazy from knarr.kits.restic import ResticError
 lazy from knarr.kubectl.errors import CommandError
+lazy from knarr.volumes.commands import actions, listing, password_command
+lazy from knarr.volumes.master.documents import BackupRow, Options
+lazy from knarr.volumes.master.tasks import Request
 
 _LABEL = r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
 _CLAIM = re.compile(rf"{_LABEL}/[a-z0-9]([-a-z0-9.]{{0,251}}[a-z0-9])?")
@@ -127,7 +127,7 @@ def list_(claim: str | None, namespace: str, backups: bool, output: str | None, 
             echo(listing.format_backups(found))
 
     async def show_volumes(client: Client) -> None:
-        document = await commands.list_volumes(client, chosen, namespace)
+        document = await actions.list_volumes(client, chosen, namespace)
         if output:
             options.print_json(document)
             return
@@ -136,7 +136,7 @@ def list_(claim: str | None, namespace: str, backups: bool, output: str | None, 
             options.warn(f"warning: the sizes and the bin of node {node} are unknown, because {why}")
 
     cluster.run(
-        (lambda client: commands.list_backups(client, chosen, namespace, show_backups)) if backups else show_volumes
+        (lambda client: actions.list_backups(client, chosen, namespace, show_backups)) if backups else show_volumes
     )
 
 
@@ -148,7 +148,7 @@ def backup(claims: tuple[str, ...], namespace: str, data_dir: str | None) -> Non
     """Back up claims now, while their pods run. Without CLAIM, back up all that are not excluded."""
     cluster = _Cluster(data_dir, namespace)
     chosen = [cluster.claim(each) for each in claims]
-    cluster.run(lambda client: commands.back_up(client, chosen, namespace))
+    cluster.run(lambda client: actions.back_up(client, chosen, namespace))
 
 
 @command.command()
@@ -211,7 +211,7 @@ def restore(
         raise click.UsageError("--as needs another name than the claim's own")
     chosen: Options = {"of": original, "from": source or "", "node": node or "", "stop_pods": stop_pods}
     chosen |= {"only": only, "again": again, "accept": _split(accepted)}
-    cluster.run(lambda client: commands.run(client, Request("restore", [restored], chosen), _user_agrees))
+    cluster.run(lambda client: actions.run(client, Request("restore", [restored], chosen), _user_agrees))
 
 
 @command.command()
@@ -226,7 +226,7 @@ def move(claims: tuple[str, ...], namespace: str, node: str, accepted: str, data
         raise click.UsageError("--to needs the name of a node")
     cluster = _Cluster(data_dir, namespace)
     chosen = [cluster.claim(each) for each in claims]
-    cluster.run(lambda client: commands.move(client, chosen, node, _split(accepted), _user_agrees))
+    cluster.run(lambda client: actions.move(client, chosen, node, _split(accepted), _user_agrees))
 
 
 @command.command()
@@ -239,7 +239,7 @@ def purge(names: tuple[str, ...], everything: bool, yes: bool, data_dir: str | N
     if bool(names) == everything or "" in names:
         raise click.UsageError("name entries of the bin, or give --all")
     confirm = (lambda _question: None) if yes else confirm_on_terminal
-    _Cluster(data_dir).run(lambda client: commands.purge(client, names, confirm))
+    _Cluster(data_dir).run(lambda client: actions.purge(client, names, confirm))
 
 
 @command.command()
@@ -248,7 +248,7 @@ def purge(names: tuple[str, ...], everything: bool, yes: bool, data_dir: str | N
 def discard(directory: str, data_dir: str | None) -> None:
     """Put a directory that no claim has into the bin."""
     name = os.path.basename(directory.rstrip("/"))
-    _Cluster(data_dir).run(lambda client: commands.discard(client, name))
+    _Cluster(data_dir).run(lambda client: actions.discard(client, name))
 
 
 @command.command()
@@ -261,4 +261,4 @@ def cancel(claim: str, namespace: str, data_dir: str | None) -> None:
     A restore that has failed is then no longer reported."""
     cluster = _Cluster(data_dir, namespace)
     chosen = cluster.claim(claim)
-    cluster.run(lambda client: commands.cancel(client, chosen))
+    cluster.run(lambda client: actions.cancel(client, chosen))

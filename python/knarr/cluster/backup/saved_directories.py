@@ -15,11 +15,11 @@ from typing import Final
 
 from knarr.cluster.backup.snapshot_file import MEMBER_BYTES_MAX
 from knarr.cluster.config import Config
-from knarr.cluster.manifests import directory as manifests
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import admission
 from knarr.files import admission_manifests
 from knarr.files.kube_file import KubeFileError
+from knarr.manifests import directory as manifests
 
 INDEX: Final = "directories.json"
 

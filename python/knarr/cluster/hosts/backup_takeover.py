@@ -15,8 +15,8 @@ from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.cluster.settings.parsing import NEVER
 from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.settings.volume_backup_settings import FIELDS, POLICY_FIELDS
-from knarr.cluster.volumes import masters
 from knarr.kits.text.wording import command, format_names
+from knarr.volumes.master import masters
 
 
 def settings_for(config: Config, lost: str, entries: Mapping[str, str], given: Mapping[str, Any]) -> Config:

@@ -16,10 +16,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from knarr.agent import record_copies
 from knarr.agent.host.mounts import mount_points
-from knarr.agent.local_volumes import DEFAULT_DIRECTORY, RECORDS_DIRECTORY, LocalVolumes, Record
-from knarr.agent.volume_bin import BIN_DIRECTORY, BinEntry, new_entry_id
 from knarr.client.errors import ApiError, Forbidden, NotFound
 from knarr.cluster import data_disk, lifecycle
 from knarr.cluster.api import masters
@@ -34,6 +31,9 @@ from knarr.cluster.supervision.processes import supervisor_of
 from knarr.cluster.waiting import Say
 from knarr.kits import tree
 from knarr.kits.system.presence import exists, glob, is_dir, is_symlink
+from knarr.volumes.disk import record_copies
+from knarr.volumes.disk.bin import BIN_DIRECTORY, BinEntry, new_entry_id
+from knarr.volumes.disk.local_volumes import DEFAULT_DIRECTORY, RECORDS_DIRECTORY, LocalVolumes, Record
 
 API_SECONDS_MAX = 5.0  # Short, because the cluster that is being deleted may be broken.
 MEASURED_FILES_MAX = 20_000  # The most files that are measured per volume, which keeps the listing fast.

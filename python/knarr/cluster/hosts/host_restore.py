@@ -24,19 +24,20 @@ from knarr.cluster.config import Config
 from knarr.cluster.hosts import backup_takeover, lost_host, membership
 from knarr.cluster.hosts.lost_host import LostHost, SilenceCheck
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import binding, commands, follow, masters, objects, pods, stranded_backups, tasks
-from knarr.cluster.volumes.stranded_plan import PARALLEL_CLAIMS, ClaimRestore, StrandedPlan, StrandedPlanner
 from knarr.cluster.waiting import Say
-from knarr.conventions.volume_backups import is_local_path
-from knarr.conventions.volume_directories import left_behind
-from knarr.conventions.volume_tasks import READING_OPERATIONS
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import controller_of, has_ended, is_ready, is_terminating, namespaced_name
 from knarr.kits.restic import ResticError
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import format_micro_time, format_time
 from knarr.kits.text.wording import format_names
-lazy from knarr.cluster.volumes.documents import Options
+from knarr.volumes.commands import actions, follow
+from knarr.volumes.conventions.backups import is_local_path
+from knarr.volumes.conventions.directories import left_behind
+from knarr.volumes.conventions.tasks import READING_OPERATIONS
+from knarr.volumes.master import binding, masters, objects, pods, stranded_backups, tasks
+from knarr.volumes.master.stranded_restores import PARALLEL_CLAIMS, ClaimRestore, RestoreChooser, StrandedRestores
+lazy from knarr.volumes.master.documents import Options
 
 PODS_SECONDS_MAX: Final = 180.0  # give up if no further pod becomes ready for this long
 REMINDER_SECONDS: Final = 20.0
@@ -117,15 +118,15 @@ class HostRestore:
         config = backup_takeover.settings_for(self._config, host.name, entries, removal.backup_settings)
         for warning in backup_takeover.warnings(self._config, config, host.name, entries):
             self._say(f"warning: {warning}")
-        plan = await self._plan(config, host, claims, entries)
+        stranded = await self._choose_restores(config, host, claims, entries)
         await silence.await_missed_heartbeat(self._say)
-        if plan.restores or await objects.find(client, NODES, host.name):
-            await self._ask(host, plan)
+        if stranded.restores or await objects.find(client, NODES, host.name):
+            await self._ask(host, stranded)
             await silence.require_no_answer()
         if config.volume_backup_dir:
             await backup_takeover.take_over(client, config, host.name)
         expected = await self._remove(host)
-        await self._restore_all(host, plan.restores)
+        await self._restore_all(host, stranded.restores)
         self._say(backup_takeover.describe_duty(config, host.name, await masters.read_entries(client)))
         await self._await_pods(host, expected)
 
@@ -172,25 +173,25 @@ class HostRestore:
                 raise Refusal(f"the {task.request} is under way", hint)
         return claims
 
-    async def _plan(
+    async def _choose_restores(
         self, config: Config, host: LostHost, claims: Sequence[str], entries: Mapping[str, str]
-    ) -> StrandedPlan:
+    ) -> StrandedRestores:
         if not claims:
             if self._removal.backup_settings:
                 await stranded_backups.BackupReader(config).require_password()
-            return StrandedPlan()
+            return StrandedRestores()
         if not config.volume_backup_dir:
             raise backup_takeover.no_backups_error(config, host.name, entries)
         self._say(f"checking the backups of {format_names(claims)} in {config.volume_backup_dir}")
         if not await stranded_backups.BackupReader(config).require_password():
             hint = "mount its disk, or name the directory or prefix that has knarr.id with --volume-backup-dir"
             raise Refusal(f"there are no backups in {config.volume_backup_dir}", hint)
-        return await StrandedPlanner(self._client, config, host.label, self._removal.to).plan(claims)
+        return await RestoreChooser(self._client, config, host.label, self._removal.to).choose(claims)
 
-    async def _ask(self, host: LostHost, plan: StrandedPlan) -> None:
-        if plan.restores:
+    async def _ask(self, host: LostHost, stranded: StrandedRestores) -> None:
+        if stranded.restores:
             self._say(f"These claims are on {host.name}:")
-            for restore in plan.restores:
+            for restore in stranded.restores:
                 self._say(describe_loss(restore, host))
             if host.heartbeat:
                 self._say(
@@ -198,12 +199,12 @@ class HostRestore:
                     " overdue. If only its network or its agent failed then, its pods have written for longer."
                 )
             self._say("Those writes stay on its disk. If it returns, join it again, and `knarr status` shows them.")
-        for warning in plan.warnings:
+        for warning in stranded.warnings:
             self._say(f"warning: {warning}")
         running = [pod for pod in await lost_host.pods_on(self._client, host.name) if not has_ended(pod)]
         if bare := [namespaced_name(pod) for pod in running if not controller_of(pod)]:
             self._say(f"warning: these pods have no controller, so nothing replaces them: {format_names(bare)}")
-        self._confirm(f"Remove {host.name}{', and restore these claims' if plan.restores else ''}?")
+        self._confirm(f"Remove {host.name}{', and restore these claims' if stranded.restores else ''}?")
 
     async def _remove(self, host: LostHost) -> set[str]:
         """Remove the host. Returns the claims of the pods that are to be replaced."""
@@ -234,7 +235,7 @@ class HostRestore:
             options |= {"only": True, "lost_host": host.label}
             async with turns:
                 try:
-                    await commands.run(self._client, tasks.Request("restore", [each.claim], options))
+                    await actions.run(self._client, tasks.Request("restore", [each.claim], options))
                 except Refusal as refusal:
                     failures[each.claim] = refusal
 

@@ -3,14 +3,14 @@
 from contextlib import suppress
 from subprocess import SubprocessError
 
-from knarr.cluster.checks.result import Result
+from knarr.checks.result import Result
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.dual_stack import configured_ranges, warn_of_public_address
 from knarr.cluster.waiting import Say
 from knarr.conventions import ipv6
 from knarr.conventions.ipv6 import Ipv6Ranges
-lazy from knarr.cluster.checks.ipv6 import check_ranges
+lazy from knarr.checks.ipv6 import check_ranges
 lazy from knarr.cluster.documents import JoinReply
 
 

@@ -15,13 +15,13 @@ from knarr.apiserver.usage import agent_address
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import objects
 from knarr.cluster.waiting import Say
 from knarr.conventions import node_leases
 from knarr.conventions.node_address import node_addresses
 from knarr.conventions.node_faults import is_reporting
 from knarr.kits.objects import annotations_of, at, has_ended, name_of, namespaced_name
 from knarr.kits.text.timestamps import seconds_or_zero
+from knarr.volumes.master import objects
 
 CONNECT_SECONDS_MAX: Final = 2.5  # Long enough for a retransmission: Linux repeats a lost SYN after one second.
 PROBED_PODS_MAX: Final = 32

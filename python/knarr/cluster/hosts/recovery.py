@@ -12,10 +12,10 @@ from knarr.cluster.config import Config
 from knarr.cluster.hosts import restore_undo, store_replacement
 from knarr.cluster.pki.key_file import check_key_file
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status import master_status
 from knarr.cluster.supervision.failures import forget_refusal
 from knarr.cluster.waiting import Say
 from knarr.kits.system.presence import exists
+from knarr.status import master_status
 lazy from knarr import _core
 
 

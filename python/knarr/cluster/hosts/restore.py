@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.cluster import address, encryption, identity, startup
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.group_record import Group
@@ -36,7 +35,6 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, store_settings, synced
 from knarr.cluster.settings.declarations import FOLLOWED, SECURITY
 from knarr.cluster.settings.validation import validate
-from knarr.cluster.status import master_status
 from knarr.cluster.supervision.processes import role_process, try_lock
 from knarr.cluster.supervision.supervisor import log_command
 from knarr.cluster.waiting import Say
@@ -44,6 +42,8 @@ from knarr.errors import StatusError
 from knarr.kits.system.paths import make_directory
 from knarr.kits.system.presence import exists
 from knarr.kits.text.timestamps import parse_time
+from knarr.status import master_status
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 lazy from knarr.cluster.hosts.restored_store import open_objects  # loads the API server
 
 # A restore skips this many revisions, so that it reuses none of the lost store's revisions.

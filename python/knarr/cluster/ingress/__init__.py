@@ -1,1 +1,1 @@
-"""Ingress and the Gateway API: installs Traefik (install.py), and gets certificates for it by ACME (issuer.py)."""
+"""The child process that the leading master starts for `knarr.ingress`."""

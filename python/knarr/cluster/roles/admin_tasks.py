@@ -14,15 +14,15 @@ from knarr.client.informer import Informer, ObjectSink, VersionSink
 from knarr.client.resources import CONFIG_MAPS, NODES, SECRETS
 from knarr.cluster.api.admin_client import admin_connection
 from knarr.cluster.config import Config
-from knarr.cluster.ingress.settings import COPIES, COPIES_NAMESPACE, MANAGER, NAMESPACE, SETTINGS, IngressSettings
 from knarr.cluster.roles.record_keeper import RECORDS, RecordKeeper
-from knarr.cluster.volumes.service import VolumeService
 from knarr.controllers.runtime.leadership import Leadership
 from knarr.conventions.image_space import REQUEST_LABEL
+from knarr.ingress.settings import COPIES, COPIES_NAMESPACE, MANAGER, NAMESPACE, SETTINGS, IngressSettings
 from knarr.kits.tasks import Latch, TaskSet
-lazy from knarr.cluster.image_collector import respond_to_nodes
-lazy from knarr.cluster.ingress import fault_events, monitor, repair
-lazy from knarr.cluster.manifests.follower import FIELD_MANAGER, DirectoryFollower
+from knarr.volumes.master.service import VolumeService
+lazy from knarr.images.collector import respond_to_nodes
+lazy from knarr.ingress import fault_events, monitor, repair
+lazy from knarr.manifests.follower import FIELD_MANAGER, DirectoryFollower
 
 
 async def run_until(config: Config, end: Callable[[], Awaitable[object]]) -> None:

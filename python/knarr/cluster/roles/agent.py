@@ -10,9 +10,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from knarr.agent import AgentConfig, AgentError, run
+from knarr.checks.directories import written_directories
+from knarr.checks.ports import HEALTHZ_PORT, agent_port
 from knarr.cluster.api import masters
-from knarr.cluster.checks.directories import written_directories
-from knarr.cluster.checks.ports import HEALTHZ_PORT, agent_port
 from knarr.cluster.config import Config, is_primary
 from knarr.cluster.pki import kubeconfig
 from knarr.cluster.refusal import Refusal

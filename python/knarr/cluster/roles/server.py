@@ -51,7 +51,7 @@ from knarr.kits.system.memory import release_memory
 from knarr.kits.system.presence import exists
 from knarr.kits.text.quantity import quantity
 from knarr.kits.ticks import until_tick
-lazy from knarr.cluster.status.delivery_status import current_state
+lazy from knarr.status.delivery_status import current_state
 
 # How often the certificate files are checked.
 POLL_SECONDS = 10

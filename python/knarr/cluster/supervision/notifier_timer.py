@@ -1,4 +1,4 @@
-"""Starts the notifier's checks (cluster/notifications). The timer runs in the supervisor, which outlives the server.
+"""Starts the notifier's checks (notifications). The timer runs in the supervisor, which outlives the server.
 
 Each check is a process of its own, so the supervisor loads none of the notifier's libraries. The check gets the
 notifier's state as its standard input, and prints the seconds until the next check.

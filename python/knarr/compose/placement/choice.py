@@ -9,9 +9,9 @@ from knarr.compose.placement.constraints import HOSTNAME
 from knarr.compose.placement.groups import Group, bound_paths, is_on_localhost, local_ports, replicas_of
 from knarr.compose.placement.survey import Survey, obstacle_on, selects
 from knarr.conventions.pod_claims import claim_names
-from knarr.conventions.volume_backups import PROVISIONED_BY
 from knarr.kits.objects import Object, annotations_of, at, is_ready, labels_of, namespace_of
 from knarr.kits.text.wording import command, format_names
+from knarr.volumes.conventions.backups import PROVISIONED_BY
 lazy from knarr.scheduler import Snapshot
 
 _VOLUMES_DIRECTORY: Final = "knarr.dev/volumes"  # Only a Node with this annotation can have local volumes.

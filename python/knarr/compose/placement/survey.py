@@ -11,9 +11,9 @@ from knarr.client.wire import finish
 from knarr.compose.component import Component
 from knarr.compose.placement.constraints import HOSTNAME, REQUIRED
 from knarr.compose.stored import WORKLOADS, Stored, service_of
-from knarr.conventions.volume_backups import PROVISIONED_BY, host_of, is_local_path
 from knarr.kits.objects import Object, annotations_of, at, is_active, is_ready, labels_of, name_of
 from knarr.pods import Placement, host_ports
+from knarr.volumes.conventions.backups import PROVISIONED_BY, host_of, is_local_path
 
 #: A claim's annotation that names the node on which to provision the volume. It means nothing once the claim is bound.
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"

@@ -116,7 +116,7 @@ class Backends:
         """The way through a Service. port: one of its ports, or None if only the Service's name is used."""
         spec, key = service["spec"], (namespace_of(service), name_of(service))
         if not spec.get("selector"):
-            return self._way_to_slices(key, port)
+            return self._way_through_endpoint_slices(key, port)
         if doubt := self._objects.doubt_if_unread("Pod"):
             return Way(doubt=doubt)
         if key not in self._selected:
@@ -200,7 +200,7 @@ class Backends:
         doubt = obstacle("pod", "PortMismatch", port=port) if is_odd else None
         return _way_to_pods(serving)._replace(end=end, doubt=doubt, targets=(target,))
 
-    def _way_to_slices(self, service: tuple[str, str], port: Object | None) -> Way:
+    def _way_through_endpoint_slices(self, service: tuple[str, str], port: Object | None) -> Way:
         if doubt := self._objects.doubt_if_unread("EndpointSlice"):
             return Way(doubt=doubt)
         by_family: Counter[str] = Counter()

@@ -82,7 +82,7 @@ class _Freeze(NamedTuple):
     since: float
 
 
-class _UncheckedPeriod(NamedTuple):
+class _FreezeCheckOutage(NamedTuple):
     """A period in which the check for a frozen file system cannot be started."""
 
     since: float
@@ -100,7 +100,7 @@ class DirectoryProbe:
     def __init__(self, freeze_seconds_max: float = 0.0) -> None:
         self._freeze_seconds_max = freeze_seconds_max
         self._freezes: dict[int, _Freeze] = {}  # by device
-        self._unchecked_periods: dict[int, _UncheckedPeriod] = {}  # by device
+        self._freeze_check_outages: dict[int, _FreezeCheckOutage] = {}  # by device
         self._hanging: dict[str, threading.Thread] = {}
         self._failed_writes: set[str] = set()
         self._were_writable: set[str] = set()
@@ -160,7 +160,7 @@ class DirectoryProbe:
             return trouble
         # Report trouble if the check for a freeze keeps failing to start. A one-off probe (`freeze_seconds_max` is 0)
         # skips this, because it has just tested with a write instead.
-        period = self._unchecked_periods.get(device)
+        period = self._freeze_check_outages.get(device)
         if period and 0 < self._freeze_seconds_max <= time.monotonic() - period.since:
             return Trouble("unchecked", directories, period.error)
         is_short |= usage.f_ffree < usage.f_files * NEARLY_FULL_FRACTION
@@ -194,9 +194,11 @@ class DirectoryProbe:
         try:
             waiter = _start_waiter(path)
         except OSError as error:  # The host lacks the program, or is out of processes.
-            self._unchecked_periods.setdefault(device, _UncheckedPeriod(since, f"cannot start rmdir: {error.strerror}"))
+            self._freeze_check_outages.setdefault(
+                device, _FreezeCheckOutage(since, f"cannot start rmdir: {error.strerror}")
+            )
             return False
-        self._unchecked_periods.pop(device, None)
+        self._freeze_check_outages.pop(device, None)
         with suppress(subprocess.TimeoutExpired):
             waiter.wait(RESPONSE_SECONDS / 2)
         with suppress(subprocess.TimeoutExpired):

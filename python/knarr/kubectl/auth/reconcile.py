@@ -24,7 +24,7 @@ class RbacChange:
     protected: bool = False  # the object has opted out of reconciliation
 
 
-def plan_change(existing: Object | None, expected: Object, *, remove_extra: bool) -> RbacChange:
+def needed_change(existing: Object | None, expected: Object, *, remove_extra: bool) -> RbacChange:
     """The change that makes `existing` cover `expected`. `remove_extra` also removes other rules or subjects."""
     is_role = "roleRef" not in expected
     name = "rules" if is_role else "subjects"

@@ -9,7 +9,7 @@ from knarr.client.resources import NODES
 from knarr.kits.tasks import Latch
 from knarr.network.nft import Nft
 from knarr.network.pod_routes.node_link import ANNOTATION
-from knarr.network.pod_routes.reachability import Plan
+from knarr.network.pod_routes.reachability import ProbeTargets
 from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT, Peer, parse_peer
 from knarr.network.pod_routes.routing import Router
 from knarr.network.pod_routes.rtnetlink import link_index
@@ -92,8 +92,8 @@ class PodRoutes:
         elif own is not None:
             self._guard.configure(own, addresses)
 
-    async def probe_plan(self) -> Plan:
-        return await asyncio.to_thread(self._router.probe_plan)
+    async def probe_targets(self) -> ProbeTargets:
+        return await asyncio.to_thread(self._router.probe_targets)
 
     def _put_node(self, node: dict[str, Any], warn: Warn) -> None:
         self._on_node(node["metadata"]["name"], node)

@@ -37,7 +37,7 @@ If it is dead, its Node is NotReady by then.
 """
 
 
-class Plan(NamedTuple):
+class ProbeTargets(NamedTuple):
     gateway: str = ""  # this node's gateway
     targets: Sequence[Target] = ()
     ipv6_gateway: str = ""
@@ -49,7 +49,7 @@ class Fault(Enum):
     SILENT = "silent"  # The host does not answer.
 
 
-def plan_probes(name: str, here: LocalNode, peers: Iterable[Peer]) -> Plan:
+def choose_probe_targets(name: str, here: LocalNode, peers: Iterable[Peer]) -> ProbeTargets:
     """Choose the peers that the node `name` should probe.
 
     peers: the nodes that answer probes, and that this node has a route to.
@@ -63,7 +63,9 @@ def plan_probes(name: str, here: LocalNode, peers: Iterable[Peer]) -> Plan:
                 size = min(here.mtu, peer.link.mtu if peer.link else here.mtu) - (TUNNEL_BYTES if is_tunneled else 0)
                 size = size if family is IPV4 else max(size, ipv6.MTU_MIN)
                 targets.append(Target(peer.name, str(peer.address), gateway_of(ranges), size, is_tunneled))
-    return Plan(gateway_of(here.ranges), sorted(targets), gateway_of(here.ipv6_ranges) if here.ipv6_ranges else "")
+    return ProbeTargets(
+        gateway_of(here.ranges), sorted(targets), gateway_of(here.ipv6_ranges) if here.ipv6_ranges else ""
+    )
 
 
 def judge(answers: Answers) -> Fault | None:
@@ -104,10 +106,13 @@ class Reachability:
     """
 
     def __init__(
-        self, client: Client, plan: Callable[[], Awaitable[Plan]], report: Callable[[Sequence[Fields]], None]
+        self,
+        client: Client,
+        choose_targets: Callable[[], Awaitable[ProbeTargets]],
+        report: Callable[[Sequence[Fields]], None],
     ) -> None:
         self._client = client
-        self._plan = plan
+        self._choose_targets = choose_targets
         self._report = report
         self._streaks: dict[tuple[Target, Fault], int] = {}
         self._reported: list[Fields] | None = None
@@ -120,7 +125,7 @@ class Reachability:
 
     async def step(self) -> None:
         """Run one round of probes. If the round cannot be completed, the previous report stays."""
-        source, targets, ipv6_source = await self._plan()
+        source, targets, ipv6_source = await self._choose_targets()
         try:
             answers = await probes.probe(source, targets, ipv6_source) if targets else {}
             suspects = [(target, fault) for target, each in answers.items() if (fault := judge(each))]

@@ -20,7 +20,7 @@ from knarr.network.merging import Maps, MergedMaps, diff_maps
 from knarr.network.pod_routes import rtnetlink, vpn
 from knarr.network.pod_routes.node_link import read_link
 from knarr.network.pod_routes.pod_ranges import parse_cluster_cidr
-from knarr.network.pod_routes.reachability import Plan, plan_probes
+from knarr.network.pod_routes.reachability import ProbeTargets, choose_probe_targets
 from knarr.network.pod_routes.routes import (
     FORWARDS,
     PROTOCOL,
@@ -61,7 +61,7 @@ class Router:
         self._desired: MergedMaps[str] = MergedMaps()
         self._skipped: dict[str, str] = {}
         self._answering: dict[str, Peer] = {}  # the peers that have a route, and answer probes
-        self._probe_plan: Plan | None = None
+        self._probe_plan: ProbeTargets | None = None
         self._unreachable: set[Network] = set()
         self.is_on_vpn: bool | None = None  # None until the first routes are in place
         self._tunnel = 0
@@ -114,12 +114,14 @@ class Router:
             self._in_sync, self._alone = True, len(self._peers) == 1
             return dict(self._skipped)
 
-    def probe_plan(self) -> Plan:
-        """What to probe. The plan is empty until the routes are in place, and while another pod network is in use."""
+    def probe_targets(self) -> ProbeTargets:
+        """What to probe: nothing until the routes are in place, and while another pod network is in use."""
         with self._lock:
             if self._local_node is None or not self._in_sync or self._keep_foreign:
-                return Plan()
-            self._probe_plan = self._probe_plan or plan_probes(self._node, self._local_node, self._answering.values())
+                return ProbeTargets()
+            self._probe_plan = self._probe_plan or choose_probe_targets(
+                self._node, self._local_node, self._answering.values()
+            )
             return self._probe_plan
 
     def node_addresses(self) -> tuple[IPv4Address | None, list[IPv4Address]]:
@@ -135,9 +137,9 @@ class Router:
             del self._peers[name]
         else:
             self._peers[name] = peer
-        self._plan_routes_to(name)
+        self._wanted_routes_to(name)
 
-    def _plan_routes_to(self, name: str) -> None:
+    def _wanted_routes_to(self, name: str) -> None:
         self._skipped.pop(name, None)
         peer = self._peers.get(name)
         entries = {}
@@ -169,7 +171,7 @@ class Router:
         if (local_node, cluster) != (self._local_node, self._cluster):
             self._local_node, self._cluster, self._desired = local_node, cluster, MergedMaps()
             for name in self._peers:
-                self._plan_routes_to(name)
+                self._wanted_routes_to(name)
         self._desired.take()
         self._holds_gateway = self._needs_gateway()
         is_encrypted = local_node.is_on_vpn and not self._keep_foreign

@@ -254,7 +254,7 @@ def _uses_any(use: Use, keys: set[str]) -> bool:
 
 
 def _sub_path_unknowns(change: Change) -> Iterator[Unknown]:
-    """The unknowns for changed keys that a subPathExpr uses. Such a change takes effect at a container's next start."""
+    """Report changed keys of ConfigMaps and Secrets that a subPathExpr uses. They move the mount at the next start."""
     for write in change.writes:
         if write.resource not in (resources.CONFIG_MAPS, resources.SECRETS) or not (write.before and write.after):
             continue

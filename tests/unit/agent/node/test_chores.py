@@ -5,9 +5,10 @@ import asyncio
 from types import SimpleNamespace as Fake
 
 import pytest
-from knarr.agent.node import bin_keeper, disk_accounting, log_files, networking, qos_cgroups, sweeper
+from knarr.agent.node import disk_accounting, log_files, networking, qos_cgroups, sweeper
 from knarr.agent.runtime import ContainerState
 from knarr.kits.tasks import Latch, TaskHealth, supervise
+from knarr.volumes.node import bin_keeper
 
 from tests.support.jumping_clock import EPOCH, elapsed, on_jumping_clock, running
 from tests.unit.agent.node.fakes import Steps, config_in, container, worker

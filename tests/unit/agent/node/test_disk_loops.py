@@ -6,11 +6,11 @@ from pathlib import Path
 from types import SimpleNamespace as Fake
 
 import pytest
-from knarr.agent.node.bin_reclaimer import BinReclaimer
 from knarr.agent.node.disk_monitor import DiskMonitor
-from knarr.agent.node.volume_meter import VolumeMeter
-from knarr.agent.node.volume_report import UNCONFIRMED_PREFIX, VolumeReport
 from knarr.kits.tasks import Latch, TaskHealth, report_failure, supervise
+from knarr.volumes.node.bin_reclaimer import BinReclaimer
+from knarr.volumes.node.meter import VolumeMeter
+from knarr.volumes.node.report import UNCONFIRMED_PREFIX, VolumeReport
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock, running
 

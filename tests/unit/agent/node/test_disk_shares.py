@@ -6,10 +6,10 @@ import os
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.agent.node.disk_shares import CLEANUP_ANNOTATION, DiskShares
 from knarr.agent.node.pressure import CRITICAL_PRIORITY, Observation, Usage
 from knarr.agent.runtime import Image
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 
 from tests.cluster.agent.node import NODE, TestNode
 from tests.support.polling import until

@@ -4,13 +4,15 @@ from collections import Counter
 from types import SimpleNamespace as Fake
 
 import pytest
-from knarr.agent.local_volumes import Record
-from knarr.agent.node import conflicts, disk_shares, image_status, machine, pressure, status, volume_report
+from knarr.agent.node import conflicts, disk_shares, image_status, machine, pressure, status
 from knarr.agent.node.disk_accounting import DiskAccounting
 from knarr.agent.node.disk_shares import BEYOND_SHARE, CLEANUP_ANNOTATION, DiskShares, Forecast, Shortage
 from knarr.agent.node.pressure import NamespaceUsage, Observation, PodDiskUsage
 from knarr.agent.runtime import Image
 from knarr.conventions.volume_reports import UNCONFIRMED_PREFIX
+from knarr.volumes.disk.listed_claims import has_unknown_claim
+from knarr.volumes.disk.local_volumes import Record
+from knarr.volumes.node import report as volume_report
 
 SIGNAL = "nodefs.available"
 DISK = Observation(50, 1000)
@@ -201,8 +203,8 @@ def test_the_times_of_a_condition_move_only_for_a_reason(change, heartbeat, time
 )
 def test_a_second_claim_is_unknown_until_it_is_listed_and_confirmed(is_reused, listed, is_marked, is_unknown):
     annotations = {volume_report.ANNOTATION: listed} | ({UNCONFIRMED_PREFIX + "v": "a/b"} if is_marked else {})
-    assert volume_report.has_unknown_claim(annotations, "v", Record(claim_uid="uid", is_reused=is_reused)) == is_unknown
-    assert not volume_report.has_unknown_claim(annotations, "v", None)
+    assert has_unknown_claim(annotations, "v", Record(claim_uid="uid", is_reused=is_reused)) == is_unknown
+    assert not has_unknown_claim(annotations, "v", None)
 
 
 async def test_a_namespace_pays_for_its_share_of_images_and_for_its_volumes_even_in_the_bin(tmp_path):

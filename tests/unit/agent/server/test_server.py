@@ -8,11 +8,11 @@ from typing import Any, cast
 from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.agent.pods.podspec import AGENT_LABEL, NodeFacts
 from knarr.agent.runtime import Container, ContainerSpec, ContainerState, SandboxSpec
 from knarr.agent.runtime.hollow import HollowRuntime
 from knarr.agent.server.handlers import Handlers, Response, StreamResponse
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 
 RUNNING = {"running": {}}
 EXITED = ContainerState.EXITED

@@ -10,8 +10,8 @@ from unittest.mock import AsyncMock
 
 from knarr.agent.pods.probing.probes import ContainerProbes, ProbePause, Target
 from knarr.agent.server.access import PROXY_USER, Access, UserInfo
-from knarr.agent.volume_holds import HOLD_SECONDS, Holds
-from knarr.agent.volume_jobs import changes
+from knarr.volumes.disk import changes
+from knarr.volumes.disk.holds import HOLD_SECONDS, Holds
 
 from tests.support.polling import eventually, until
 

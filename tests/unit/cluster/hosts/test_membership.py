@@ -4,13 +4,13 @@ say. Method: the commands against a fake API, which records its writes between t
 from datetime import UTC, datetime
 
 import pytest
-from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.cluster.api import group_record, masters
 from knarr.cluster.hosts import membership, tokens
 from knarr.cluster.hosts.lost_host import LostHost
 from knarr.cluster.settings.registration import CONTROL_PLANE
-from knarr.conventions.volume_backups import PROVISIONED_BY, RESULT_ANNOTATION, BackupResult
 from knarr.kits.crypto.certificates import key_hash
+from knarr.volumes.conventions.backups import PROVISIONED_BY, RESULT_ANNOTATION, BackupResult
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 
 from tests.unit.cluster.host_fakes import (
     ETCD,

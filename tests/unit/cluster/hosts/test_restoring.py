@@ -11,15 +11,15 @@ from types import SimpleNamespace
 
 import pytest
 from knarr import _core
-from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.cluster import identity
 from knarr.cluster.api import group_record
 from knarr.cluster.backup import snapshot_file
 from knarr.cluster.config import load
 from knarr.cluster.hosts import recovery, restore, restore_undo, restored_store, store_replacement
-from knarr.cluster.ingress.settings import IngressSettings
 from knarr.cluster.supervision.processes import try_lock
 from knarr.errors import StatusError
+from knarr.ingress.settings import IngressSettings
+from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 
 from tests.unit.cluster.host_fakes import (
     ETCD,

@@ -14,9 +14,9 @@ from knarr.cli.verbs import down
 from knarr.cluster.api import masters
 from knarr.cluster.pki import credentials, host_certificates, key_file, keyring, prepare, renewal, rotation_state
 from knarr.cluster.pki.authorities import read_certificate, read_key
-from knarr.cluster.status import lost_key
 from knarr.files.encryption_file import Key
 from knarr.kits.crypto.certificates import CertificateSpec, make_key, sign
+from knarr.status import lost_key
 
 from tests.unit.cluster.host_fakes import (
     NODE_IP,

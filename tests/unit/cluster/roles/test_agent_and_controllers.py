@@ -14,11 +14,11 @@ from knarr.agent import AgentError
 from knarr.client.kubeconfig import ConfigError
 from knarr.client.resources import SECRETS
 from knarr.cluster.api import masters
-from knarr.cluster.ingress.settings import NAMESPACE, SETTINGS, IngressSettings
 from knarr.cluster.roles import admin_tasks, agent, controllers, record_keeper, scheduler
 from knarr.cluster.roles.key_followers import loaded_serial, mark_loaded
 from knarr.cluster.settings import synced
 from knarr.controllers.runtime.lease import LostLease
+from knarr.ingress.settings import NAMESPACE, SETTINGS, IngressSettings
 
 from tests.unit.cluster.host_fakes import (
     FIRST,
@@ -213,10 +213,10 @@ async def test_the_administrators_tasks_run_only_while_they_are_needed(tmp_path,
     patch(admin_tasks, "Recorder", Mock())
     patch(admin_tasks, "RecordKeeper", lambda *rest: service(rest[-1])())
     patch(admin_tasks, "VolumeService", service("volumes"))
-    patch("knarr.cluster.manifests.follower.DirectoryFollower", service("manifests"))
-    patch("knarr.cluster.image_collector.respond_to_nodes", answered)
+    patch("knarr.manifests.follower.DirectoryFollower", service("manifests"))
+    patch("knarr.images.collector.respond_to_nodes", answered)
     for name in ("repair.run", "monitor.run", "fault_events.delete_all"):
-        patch(f"knarr.cluster.ingress.{name}", task(name.partition(".")[0]))
+        patch(f"knarr.ingress.{name}", task(name.partition(".")[0]))
     always = {"volumes", "manifests", *record_keeper.RECORDS}
     end = asyncio.Event()
     async with running(admin_tasks.run_until(new_master(tmp_path, manifests_dir="/m"), end.wait)) as tasks:

@@ -6,9 +6,9 @@ from ipaddress import IPv6Network
 from types import SimpleNamespace
 
 import pytest
+from knarr.checks import ipv6
 from knarr.cluster import address, startup
 from knarr.cluster.backup.snapshot_file import KEYS
-from knarr.cluster.checks import ipv6
 from knarr.cluster.config import resolve_config
 from knarr.cluster.hosts.join_ipv6 import check_ipv6
 from knarr.cluster.hosts.join_request import inherit_settings
@@ -134,7 +134,7 @@ def test_a_public_address_is_named_when_a_start_adds_ipv6(start, monkeypatch, is
 
 def test_a_public_address_is_named_when_a_host_joins_a_cluster_with_ipv6(tmp_path, monkeypatch):
     monkeypatch.setattr(DETECT_ADDRESS, lambda _: "2003::7")
-    monkeypatch.setattr("knarr.cluster.checks.ipv6.check_ranges", lambda *_: [])
+    monkeypatch.setattr("knarr.checks.ipv6.check_ranges", lambda *_: [])
     joining = resolve_config(str(tmp_path), HOST | {"runtime": "cri", "join": "192.0.2.9:6443"})
     said = []
     check_ipv6(joining, joining, {"settings": {}, "ipv6": {}}, said.append)

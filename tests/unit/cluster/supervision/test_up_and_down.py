@@ -53,11 +53,17 @@ def system(machine, monkeypatch):
     patch(lifecycle, "run_in_child", lambda work, _failed: work())
     for name in ("relaunch", "replace_descriptors", "save_proxies"):
         patch(lifecycle, name, machine.record(name))
-    checks = ("settings.store_settings.check_etcd", "pki.key_file.check_key_file", "checks.require_checks_pass")
-    for name, event in zip((*checks, "store_guard.check", "pki.prepare.prepare"), CHECKS, strict=True):
-        patch(f"knarr.cluster.{name}", machine.record(event))
-    patch("knarr.cluster.status.readiness.await_ready", await_ready)
-    patch("knarr.cluster.status.pool_change.report", machine.record("pool compared"))
+    checks = (
+        "knarr.cluster.settings.store_settings.check_etcd",
+        "knarr.cluster.pki.key_file.check_key_file",
+        "knarr.checks.require_checks_pass",
+        "knarr.cluster.store_guard.check",
+        "knarr.cluster.pki.prepare.prepare",
+    )
+    for name, event in zip(checks, CHECKS, strict=True):
+        patch(name, machine.record(event))
+    patch("knarr.status.readiness.await_ready", await_ready)
+    patch("knarr.status.pool_change.report", machine.record("pool compared"))
     patch("knarr.cluster.welcome.next_steps", lambda _config: ["next steps"])
     patch(lifecycle, "Supervisor", lambda _config, on_ready: SimpleNamespace(run=lambda fork: on_ready()))
     return made
@@ -155,7 +161,7 @@ def test_a_detached_start_fails_with_the_supervisors_reason(machine, system, con
 
 
 def test_an_interrupted_start_goes_on_in_the_background(config, said, monkeypatch):
-    monkeypatch.setattr("knarr.cluster.status.readiness.await_ready", failing(KeyboardInterrupt()))
+    monkeypatch.setattr("knarr.status.readiness.await_ready", failing(KeyboardInterrupt()))
     with refused("continues to start in the background"):
         lifecycle.up_detached(config, said)
 
@@ -172,7 +178,7 @@ def test_the_forked_supervisor_leaves_the_terminal_and_never_returns(machine, sy
 def test_a_supervisor_that_dies_while_it_is_awaited_is_replaced(machine, config, said, monkeypatch):
     machine.run_cluster(config)
     (dying,) = machine.running("up")
-    monkeypatch.setattr("knarr.cluster.status.readiness.await_ready", lambda *rest: dying.exit(1) or rest[-1]())
+    monkeypatch.setattr("knarr.status.readiness.await_ready", lambda *rest: dying.exit(1) or rest[-1]())
     lifecycle.up_detached(config, said)
     assert "fork" in machine.events
 
@@ -191,7 +197,7 @@ def test_a_changed_pool_is_compared_with_the_services(machine, system, config, s
     system.on_fork = lambda: machine.run_cluster(config)
     pooled = dataclasses.replace(config, load_balancer_pool=("192.0.2.64/28",))
     pooled.save()
-    monkeypatch.setattr("knarr.cluster.status.pool_change.report", failing(Refusal("unreadable")))
+    monkeypatch.setattr("knarr.status.pool_change.report", failing(Refusal("unreadable")))
     lifecycle.up(pooled, said)
     assert "Services may lose" not in said.text
     start(config, said)
@@ -232,7 +238,7 @@ def test_a_unit_that_fails_is_not_left_to_retry(machine, config, said, message, 
 def test_a_slow_unit_keeps_running(machine, config, said, monkeypatch):
     machine.install_unit(config)
     machine.unit["MainPID"] = machine.add("slow").pid
-    monkeypatch.setattr("knarr.cluster.status.readiness.await_ready", failing(Refusal("too slow")))
+    monkeypatch.setattr("knarr.status.readiness.await_ready", failing(Refusal("too slow")))
     with refused("too slow"):
         lifecycle.up_detached(config, said)
     assert "systemctl stop" not in machine.events

@@ -8,7 +8,6 @@ import pytest
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
 from knarr.cluster.config import resolve_config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status.pool_change import lost_addresses
 from knarr.controllers.services.service_lb import CONTROLLER
 from knarr.kits.objects import find_condition
 from knarr.network.virtual.pool import (
@@ -19,6 +18,7 @@ from knarr.network.virtual.pool import (
     parse_assignment,
     parse_pool,
 )
+from knarr.status.pool_change import lost_addresses
 
 from tests.unit.controllers.services.test_service_lb import addresses, node, service
 from tests.unit.controllers.support import World

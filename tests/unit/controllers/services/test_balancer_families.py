@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
-from knarr.cluster.status.pool_change import lost_addresses
 from knarr.controllers.services.service_lb import CONTROLLER
 from knarr.conventions import ipv6
 from knarr.network.family import IPV4, IPV6
 from knarr.network.services import parse_service
 from knarr.network.virtual.pool import REQUESTED_ANNOTATION, SUBNET_ANNOTATIONS, parse_assignment, parse_pool
+from knarr.status.pool_change import lost_addresses
 
 from tests.unit.controllers.services.test_service_lb import addresses, change_spec, node, service
 from tests.unit.controllers.support import World

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
-from knarr.cluster.ingress.settings import NAMESPACE
 from knarr.controllers.services.service_lb import CONTROLLER
+from knarr.ingress.settings import NAMESPACE
 
 from tests.unit.controllers.support import World
 

@@ -5,12 +5,13 @@ import copy
 from datetime import timedelta
 
 import pytest
-from knarr.agent.local_volumes import Record
-from knarr.agent.node.volume_report import has_unknown_claim, plan_annotations
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.controllers.storage._rows import SELECTED_NODE
 from knarr.conventions.volume_reports import UNCONFIRMED_MAX, UNCONFIRMED_PREFIX, unconfirmed_volumes
 from knarr.kits.text.timestamps import format_time
+from knarr.volumes.disk.listed_claims import has_unknown_claim
+from knarr.volumes.disk.local_volumes import Record
+from knarr.volumes.node.report import wanted_annotations
 
 from tests.unit.controllers.storage.test_storage import MODULES, change, claim, state, world
 from tests.unit.controllers.support import World
@@ -30,7 +31,7 @@ class Cluster:
     def report(self, *nodes: str) -> None:
         self.w.settle()
         for node in nodes:
-            changes = plan_annotations(self.annotations(node), self.disks[node], 0)
+            changes = wanted_annotations(self.annotations(node), self.disks[node], 0)
             change(self.w, NODES, node, metadata={"annotations": {key: text or None for key, text in changes.items()}})
         self.w.settle()
 

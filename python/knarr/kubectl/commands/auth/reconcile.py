@@ -3,7 +3,7 @@
 from typing import Final
 
 from knarr.client.errors import AlreadyExists, Conflict, NotFound
-from knarr.kubectl.auth.reconcile import RbacChange, plan_change
+from knarr.kubectl.auth.reconcile import RbacChange, needed_change
 from knarr.kubectl.auth.rules import GROUP
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, collect_errors, raise_all
@@ -56,7 +56,7 @@ def _reconcile_object(
             existing = session.get(place.path())
         except NotFound:
             existing = None
-        change = plan_change(existing, expected, remove_extra=remove_extra)
+        change = needed_change(existing, expected, remove_extra=remove_extra)
         if not write or change.protected or change.operation == "none":
             return change
         try:

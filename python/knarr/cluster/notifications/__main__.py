@@ -1,8 +1,0 @@
-"""One check of the notifier: `python -m knarr.cluster.notifications DATA-DIR`. The supervisor starts it."""
-
-import sys
-
-from knarr.cluster.notifications.process import main
-
-if __name__ == "__main__":
-    main(sys.argv[1])

@@ -1,9 +1,0 @@
-"""The runner of a task: `python -m knarr.cluster.volumes DATA-DIR TASK-ID`."""
-
-import asyncio
-import sys
-
-from knarr.cluster.volumes.runner import main
-
-if __name__ == "__main__":
-    asyncio.run(main(*sys.argv[1:]))

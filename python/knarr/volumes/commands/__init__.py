@@ -1,0 +1,1 @@
+"""The side of `knarr volume` that runs in the user's command. Start reading at actions.py."""

@@ -1,0 +1,1 @@
+"""Local volumes and their bin on a node's disk. Start reading at local_volumes.py."""
