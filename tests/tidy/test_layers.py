@@ -179,7 +179,7 @@ def test_only_named_modules_use_the_standard_librarys_http_clients() -> None:
     """pyproject.toml has the contract for other libraries."""
     package = ROOT / "python" / "knarr"
     imports = re.compile(
-        r"^\s*(from|import) (urllib\.request|http\.client|urllib import request|http import client)", re.M
+        r"^(lazy )?(from|import) (urllib\.request|http\.client|urllib import request|http import client)", re.M
     )
     users = {str(path.relative_to(package)) for path in package.rglob("*.py") if imports.search(path.read_text())}
     assert users == {

@@ -26,6 +26,11 @@ FOUND_BY_NAME = (
 # users import these; pytest finds its plugin through pyproject.toml
 PUBLIC = {
     "knarr.cluster.process",
+    # These are started with `python -m`.
+    "knarr.cluster.ingress.acme_client",
+    "knarr.cluster.notifications",
+    "knarr.cluster.status",
+    "knarr.cluster.volumes",
     "knarr.containerd",
     "knarr.operators",
     "knarr.raft",
