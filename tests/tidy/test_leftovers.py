@@ -26,11 +26,10 @@ FOUND_BY_NAME = (
 # users import these; pytest finds its plugin through pyproject.toml
 PUBLIC = {
     "knarr.cluster.process",
-    # These are started with `python -m`.
-    "knarr.cluster.ingress.acme_client",
-    "knarr.cluster.notifications",
-    "knarr.cluster.status",
-    "knarr.cluster.volumes",
+    "knarr.cluster.ingress.acme_client",  # started with `python -m`
+    "knarr.cluster.notifications",  # started with `python -m`
+    "knarr.cluster.status",  # started with `python -m`
+    "knarr.cluster.volumes",  # started with `python -m`
     "knarr.containerd",
     "knarr.operators",
     "knarr.raft",
