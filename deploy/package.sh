@@ -2,7 +2,7 @@
 # Builds the packages: an sdist, a manylinux wheel and a .deb for each architecture, and a standalone install.sh.
 # usage: sh deploy/package.sh [--arch amd64|arm64]... [--optimize] [--wheel FILE] [--out DIR]
 #   --arch A      build only for this architecture (default: both)
-#   --optimize    optimise at link time and, for this machine's architecture, by a profile; takes twice as long
+#   --optimize    optimise at link time and, for this machine's architecture, by a profile; takes over a CPU hour
 #   --wheel FILE  compile nothing; build the .deb from this wheel
 #   --out DIR     where to write the packages (default: dist)
 set -eu
