@@ -15,7 +15,7 @@ from knarr.kits import clock
 lazy from knarr.agent.daemons.containerd import import_images
 
 from tests.cluster.agent.dockerd import shared
-from tests.support import forked_commands, forked_plans, stages
+from tests.support import forked_commands, forked_plans, lazy_patches, stages
 from tests.support.clusters import ROOT, WORKER, Cluster, cluster, free_port, logs
 from tests.support.hosts import HostCluster, hosts
 from tests.support.targets import Target, given
@@ -27,6 +27,7 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 # Collect garbage less often than by default. Many tests build large syntax trees and documents.
 gc.set_threshold(20_000, 20, 50)
+lazy_patches.install()
 
 hypothesis.settings.register_profile(
     "untimed", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow], print_blob=True
