@@ -165,20 +165,12 @@ def _attributes(constructor: Any) -> list[str]:
 
 
 def _call(path: str, function: Any) -> Iterator[str]:
-    """The current form of a call, and the earlier one that still works."""
+    """The form of a call."""
     try:
         arguments = _arguments(function)
     except ValueError:  # an exception class without a constructor of its own
         return
     yield f"call {path}({', '.join(arguments)})"
-    # `knarr._released` is imported by whatever uses it. The releases themselves lack that module.
-    earlier = getattr(sys.modules.get("knarr._released"), "EARLIER", {}).get(function)
-    if isinstance(earlier, tuple):
-        position, moved = earlier
-        by_name = {argument.rstrip("="): argument for argument in arguments}
-        yield f"call {path}({', '.join([*arguments[:position], *(by_name[name] for name in moved)])})"
-    elif earlier:
-        yield f"call {path}({', '.join(_arguments(earlier))})"
 
 
 def _arguments(function: Any) -> list[str]:

@@ -3,14 +3,11 @@
 Each check raises TypeError with the argument's name. The SDK raises its own errors, so it calls the `is_` functions.
 """
 
-import dataclasses
-import functools
 import inspect
 import reprlib
 import warnings
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from types import NoneType, UnionType
-from typing import Any, Final, get_args, get_origin
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any, Final
 
 Check = Callable[[str, Any], object]
 """Gets an argument's name and value, and raises an error if it is wrong."""
@@ -76,51 +73,3 @@ def read_list(name: str, value: Any, each: Check) -> list[Any]:
     items = list(value) if isinstance(value, Iterator) else value
     check_list(name, items, each)
     return list(items)
-
-
-def check_fields(instance: Any) -> None:
-    """Check a dataclass's fields by their annotations. Empty values pass."""
-    for field, name, check in _field_checks(instance.__class__):
-        if value := getattr(instance, field):
-            check(name, value)
-
-
-def _check_name(name: str, value: object) -> None:
-    if value is not None:  # Stored CustomResourceDefinitions may have a null in a list.
-        check_text(name, value)
-
-
-_CHECKS: Final[dict[object, Check]] = {
-    str: check_text,
-    bool: check_flag,
-    int: check_number,
-    float: check_number,
-    dict: check_mapping,
-    Mapping: check_mapping,
-}
-_ITEM_CHECKS: Final[dict[object, Check]] = {str: _check_name, tuple: check_list, Mapping: check_mapping}
-
-
-def _check_of(annotation: Any) -> Check | None:
-    origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
-    if origin is UnionType:
-        first, *others = (each for each in arguments if each is not NoneType)
-        return None if others else _check_of(first)
-    if origin in (tuple, Sequence, frozenset):
-        return functools.partial(check_list, each=_ITEM_CHECKS.get(get_origin(arguments[0]) or arguments[0]))
-    return _CHECKS.get(origin)
-
-
-@functools.cache
-def _field_checks(cls: Any) -> list[tuple[str, str, Check]]:
-    checks = {field.name: _check_of(field.type) for field in dataclasses.fields(cls)}
-    return [(name, f"{cls.__name__}.{name}", check) for name, check in checks.items() if check is not None]
-
-
-class CheckedFields:
-    """A base of dataclasses, which runs `check_fields` on each new instance."""
-
-    __slots__ = ()
-
-    def __post_init__(self) -> None:
-        check_fields(self)

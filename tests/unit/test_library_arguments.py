@@ -8,10 +8,7 @@ from typing import Any
 
 import pytest
 from knarr import containerd, kubectl, pods, scheduler
-from knarr.agent import AgentConfig
-from knarr.apiserver.http import Reads, Route
 from knarr.client.errors import InputError
-from knarr.declare import Column, Kind, Plugin, Selectable, Storage, Subresource, rules
 from knarr.load.script import Load
 from knarr.raft import Member
 
@@ -21,7 +18,6 @@ SPEC = {"containers": [{"name": "web", "image": "web:1"}]}
 POD = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": SPEC}
 NODE = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a"}, "status": {"allocatable": {"pods": "9"}}}
 TAINT = {"key": "gpu", "effect": "NoSchedule"}
-NAMES = ("example.com", "v1", "Widget")
 LOAD = Load(SimpleNamespace(namespaces=[]), None, None)
 
 
@@ -31,26 +27,6 @@ class Waiting(scheduler.Plugin):
 
 
 SLIPS: dict[str, Callable[[], object]] = {
-    "Kind.short must be a list or tuple, not str 'wd'": lambda: Kind(*NAMES, short="wd"),
-    "Kind.namespaced must be True or False": lambda: Kind(*NAMES, namespaced="Cluster"),
-    "Kind.create must be a list or tuple, not dict": lambda: Kind(*NAMES, create=rules.required()),
-    "Kind.update must be a list or tuple, not map": lambda: Kind(*NAMES, update=map(rules.at, "a")),
-    "Kind.hooks must be a dict": lambda: Kind(*NAMES, hooks=[print]),
-    "Subresource.changes": lambda: Subresource("status", changes="status"),
-    "Selectable.paths": lambda: Selectable("size", "spec.size"),
-    "each item of Storage.fields": lambda: Storage("", "v1", "events", "Event", ("note", "message")),
-    "Column.path must be a string": lambda: Column("Size", path=["spec", "size"]),
-    "Plugin.resources": lambda: Plugin("Priority", 1, "/pods"),
-    "each item of `values`": lambda: rules.one_of(["a", "b"]),
-    "each item of `rules`": lambda: rules.at("spec", rules.required),
-    "each item of `else`": lambda: rules.when(rules.updating(), otherwise=rules.required()),
-    "each item of conditions": lambda: rules.any_of([rules.updating()]),
-    "the rules of size": lambda: rules.union({"size": rules.required()}, many="one only"),
-    "fields must be a list": lambda: rules.count_of("size", 1),
-    "AgentConfig.cluster_dns": lambda: AgentConfig(
-        kubeconfig=Path(), node_name="a", node_ip="127.0.0.1", data_dir=Path(), cluster_dns="10.96.0.10"
-    ),
-    "Route.reads": lambda: Route("GET", "/a", print, reads=Reads("pods")),
     "arguments must be a list of words": lambda: kubectl.main("version --client", "knarr"),
     "matchExpressions, not a dict with the key 'app'": lambda: pods.selects({"app": "web"}, {}),
     "matchExpressions, not str": lambda: pods.selects("app=web", {}),
@@ -76,10 +52,6 @@ SLIPS: dict[str, Callable[[], object]] = {
 def test_a_wrong_shape_is_rejected_by_the_call(message: str) -> None:
     with pytest.raises((TypeError, ValueError, InputError), match=re.escape(message)):
         SLIPS[message]()
-
-
-def test_a_declaration_takes_a_list_for_a_tuple() -> None:
-    assert Kind(*NAMES, short=["wd"]).encode() == Kind(*NAMES, short=("wd",)).encode()
 
 
 @pytest.mark.parametrize(("row", "reason"), [({"a": False}, "each row must be a list"), ([NODE], "a truth value")])
@@ -141,8 +113,3 @@ async def test_a_process_is_rejected_before_any_request() -> None:
 async def test_a_load_step_does_not_drop_fields_beside_a_list() -> None:
     with pytest.raises(TypeError, match="got both: rate"):
         await LOAD.step("together", [{"sleep": {}}], rate=5)
-
-
-def test_a_list_that_is_read_once_may_be_a_generator():
-    assert rules.count_of(iter("ab"), 1) == rules.count_of(["a", "b"], 1)
-    assert rules.union({"a": iter([])}, many="one") == rules.union({"a": []}, many="one")

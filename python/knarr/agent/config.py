@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 
-from knarr._arguments import CheckedFields
 from knarr.kits.system.directory_probe import Directory
 from knarr.kits.system.paths import short_id
 from knarr.logs.settings import LogSettings
@@ -20,7 +19,7 @@ CRASH_BACKOFF_MAX = 300
 
 
 @dataclass(frozen=True, kw_only=True)
-class AgentConfig(CheckedFields):
+class AgentConfig:
     """The settings of one node."""
 
     kubeconfig: Path  # The kubeconfig's user is system:node:NODE_NAME.

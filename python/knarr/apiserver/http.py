@@ -8,10 +8,9 @@ request.
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any
 
 from knarr import codec
-from knarr._arguments import check_fields
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
@@ -93,10 +92,6 @@ class Response:
     content_type: str = JSON
     headers: Mapping[str, str] = field(default_factory=dict)
 
-    def __post_init__(self) -> None:
-        if isinstance(cast(object, self.body), str):
-            raise TypeError("the body of a Response must be bytes, not str; use .encode()")
-
 
 @dataclass(frozen=True, slots=True)
 class StreamedResponse:
@@ -131,7 +126,6 @@ class Route:
     reads: Sequence[Reads] = ()  # The first matching rule is used for authorization instead of the path.
 
     def __post_init__(self) -> None:
-        check_fields(self)
         if self.method != self.method.upper():
             raise ValueError(f"the method of route {self.pattern} must be {self.method.upper()!r}, not {self.method!r}")
 

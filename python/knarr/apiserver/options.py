@@ -5,8 +5,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-from knarr._arguments import CheckedFields
-from knarr._released import accepts_legacy_order
 from knarr.apiserver.audit import AuditOptions
 from knarr.apiserver.history.options import HistoryOptions
 from knarr.apiserver.quota import MasterQuota
@@ -37,9 +35,8 @@ class HostHooks:
     pod_ranges: Callable[[Object], Sequence[str]] | None = None
 
 
-@accepts_legacy_order(5, "fsync", when=lambda value: isinstance(value, int))
 @dataclass(frozen=True, slots=True)
-class Options(CheckedFields):
+class Options:
     """The settings of one server.
 
     `pki_dir` contains the ca, apiserver, kubelet-client and sa files (.crt, .key). Aggregated APIs also need

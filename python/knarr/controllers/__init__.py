@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from importlib import import_module
 from pathlib import Path
 
-from knarr._released import accepts_legacy_signature
 lazy from knarr.controllers.runtime.declare import Controller
 
 _PACKAGES: dict[str, str] = {}
@@ -21,11 +20,6 @@ NAMES = tuple(sorted(_PACKAGES))
 __all__ = ["NAMES", "load"]
 
 
-def _load_names(names: Iterable[str] | None = None) -> list[Controller]:
-    return load(names)
-
-
-@accepts_legacy_signature(_load_names)
 def load(chosen: Iterable[str | Controller] | None = None) -> list[Controller]:
     """Load the declarations of the chosen controllers, or of all built-in controllers if `chosen` is None.
 

@@ -3,11 +3,9 @@
 from dataclasses import dataclass
 from typing import Any
 
-from knarr._arguments import CheckedFields
-
 
 @dataclass(frozen=True)
-class Column(CheckedFields):
+class Column:
     """One table column. Its value comes from `path`, `cell` or `json_path`."""
 
     name: str

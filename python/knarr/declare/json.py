@@ -3,16 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from knarr._arguments import check_list, check_mapping, check_text
-
 #: A node of a declaration: a JSON object with a tag (`rule`, `default`, `step`) and the node's own fields.
 type Node = Mapping[str, Any]
 type Nodes = Sequence[Node]
-
-_ITEM_CHECKS = {
-    **dict.fromkeys(("rules", "then", "else_", "steps", "defaults"), check_mapping),
-    **dict.fromkeys(("values", "by"), check_text),
-}
 
 
 def node(tag: str, name: str, /, **fields: Any) -> Node:
@@ -25,8 +18,6 @@ def node(tag: str, name: str, /, **fields: Any) -> Node:
     for key, value in fields.items():
         if value is None or value is False or value == "" or value == []:
             continue
-        if key in _ITEM_CHECKS:
-            check_list(f"`{key.rstrip('_')}` of the {tag} `{name}`", value, _ITEM_CHECKS[key])
         head, *tail = key.rstrip("_").split("_")
         out[head + "".join(word.capitalize() for word in tail)] = value
     return out

@@ -6,8 +6,6 @@ from dataclasses import asdict, dataclass, field
 from types import MappingProxyType
 from typing import Any, Literal
 
-from knarr._arguments import CheckedFields
-from knarr._released import accepts_legacy_order
 from knarr.declare.columns import AGE, NAME, Column
 from knarr.declare.json import Node, Nodes
 from knarr.declare.plugins import Plugin
@@ -21,7 +19,7 @@ ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "up
 
 
 @dataclass(frozen=True)
-class TypeRules(CheckedFields):
+class TypeRules:
     """The rules and defaults of a type, for every kind that contains it."""
 
     name: str  # the name that `apply` uses, such as `PodSpec`
@@ -49,7 +47,7 @@ class TypeRules(CheckedFields):
 
 
 @dataclass(frozen=True)
-class Scale(CheckedFields):
+class Scale:
     """The paths of the replica counts and the selector, for the scale subresource."""
 
     spec_replicas: str = "spec.replicas"
@@ -58,9 +56,8 @@ class Scale(CheckedFields):
     labels: bool = False  # whether the selector is a label map instead of a LabelSelector
 
 
-@accepts_legacy_order(4, "cold", "scale", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
-class Subresource(CheckedFields):
+class Subresource:
     """A subresource.
 
     An empty `changes` selects the default: the `status` subresource may change the status, and any other subresource
@@ -103,7 +100,7 @@ def status(*update: Node) -> Subresource:
 
 
 @dataclass(frozen=True)
-class Selectable(CheckedFields):
+class Selectable:
     """A field that field selectors can use."""
 
     field: str
@@ -116,7 +113,7 @@ class Selectable(CheckedFields):
 
 
 @dataclass(frozen=True)
-class Storage(CheckedFields):
+class Storage:
     """Declares that a kind is stored as another kind."""
 
     group: str
@@ -128,7 +125,7 @@ class Storage(CheckedFields):
 
 
 @dataclass(frozen=True)
-class Custom(CheckedFields):
+class Custom:
     """One version of a custom kind. All versions of a kind are added at the same time.
 
     Once the CRD that defines the kind is being deleted, no more objects can be created.
@@ -150,12 +147,8 @@ def _encode_mapping(value: object) -> dict[str, Any]:
 _encode_json = json.JSONEncoder(separators=(",", ":"), sort_keys=True, default=_encode_mapping).encode
 
 
-@accepts_legacy_order(
-    24, "allocations", "storage", "create_on_update", "unconditional_update", "graceful", "dependents", "virtual",
-    "hooks", when=lambda value: not isinstance(value, str),
-)  # fmt: skip
 @dataclass(frozen=True)
-class Kind(CheckedFields):
+class Kind:
     """The declaration of a kind. docs/maintainers/kinds.md explains each field.
 
     A built-in Kubernetes kind needs only its group, version and name, because the generated tables supply the fields
@@ -202,17 +195,8 @@ class Kind(CheckedFields):
     deprecation: str = ""  # the warning for clients that use this version
     list_kind: str = ""
     hooks: Mapping[str, Callable[..., Any]] = field(default_factory=dict)  # by step; only hooks take the GIL
-    allocations: tuple[tuple[str, str], ...] = ()  # selects the behavior `service`, which allocates IPs and ports
-    graceful: bool = False  # selects the behavior `pod`, which deletes with a grace period
     feature_level: int = 0  # the kind is not served until all masters have this feature level
     confidential: bool = False  # whether errors must not quote the objects
-
-    def _behavior_name(self) -> str:
-        """Return the name of the kind's behavior, or "". Raises ValueError if the fields imply several."""
-        names = {self.behavior, "pod" if self.graceful else "", "service" if self.allocations else ""} - {""}
-        if len(names) > 1:
-            raise ValueError(f"{self.kind} can have one behavior, not {' and '.join(sorted(names))}")
-        return names.pop() if names else ""
 
     def type_rules(self) -> Iterable[TypeRules]:
         """All TypeRules that this kind uses, directly or indirectly, without duplicates.
@@ -290,8 +274,8 @@ class Kind(CheckedFields):
         }
         if self.confidential:
             out["confidential"] = True
-        if behavior := self._behavior_name():
-            out["behavior"] = {"name": behavior, "settings": dict(settings)}
+        if self.behavior:
+            out["behavior"] = {"name": self.behavior, "settings": dict(settings)}
         if self.creates:
             out["creates"] = dict(zip(("group", "plural", "subresource"), self.creates, strict=True))
         if self.storage:

@@ -4,11 +4,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from knarr._arguments import CheckedFields
-
 
 @dataclass(frozen=True)
-class Plugin(CheckedFields):
+class Plugin:
     """A plugin of the core (rust/knarr-kinds), by its Kubernetes name."""
 
     name: str

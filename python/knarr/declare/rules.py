@@ -7,10 +7,9 @@ runs a type's rules, which it finds by name. In those rules, `$` is the value un
 caller's `$`. Errors are reported in the order of the rules, which is Kubernetes' order.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
-from knarr._arguments import check_flag, check_list, check_mapping, check_text, read_list
 from knarr.declare.json import Node, Nodes, node
 
 
@@ -103,7 +102,7 @@ def unique(
 def union(members: dict[str, Nodes], *, many: str, none: str | None = None) -> Node:
     """Require exactly one of several fields. The first field that is set is validated by its rules; any others are
     reported as `Forbidden` with the message `many`."""
-    pairs = [[field, read_list(f"the rules of {field}", rules, check_mapping)] for field, rules in members.items()]
+    pairs = [[field, list(rules)] for field, rules in members.items()]
     return node("rule", "union", members=pairs, many=many, none=none)
 
 
@@ -190,40 +189,7 @@ def ratchet(*rules: Node) -> Node:
 
 def native(rule: str, **arguments: Any) -> Node:
     """A rule written in Rust (rust/knarr-kinds), with its arguments."""
-    if rule in _RENAMED and not arguments:
-        return _RENAMED[rule]()
     return node("rule", "native", name=rule, with_=arguments or None)
-
-
-def _headless_error(type_: str) -> Node:
-    return fail("invalid", f"may not be set to 'None' for {type_} services", report="clusterIPs[0]", value="None")
-
-
-def _finalizer_name_rule() -> Node:
-    standard = any_of(contains("", "/"), is_value("", "kubernetes", "orphan", "foregroundDeletion"))
-    unqualified = fail("invalid", "name is neither a standard finalizer name nor is it fully qualified")
-    return first(text("qualifiedName", empty=True), when(not_(standard), unqualified))
-
-
-# Maps the names that native rules had in earlier releases to the equivalent rules. The old rules took no arguments.
-_RENAMED: dict[str, Callable[[], Node]] = {
-    "containerResources": lambda: native("resources"),
-    "envFieldRef": lambda: native("fieldRef"),
-    "envResourceRef": lambda: native("resourceFieldRef"),
-    "finalizerName": _finalizer_name_rule,
-    "finalizerNames": lambda: native("finalizers"),
-    "headlessLoadBalancer": lambda: _headless_error("LoadBalancer"),
-    "headlessNodePort": lambda: _headless_error("NodePort"),
-    "podNameWarning": lambda: native("nameWarning", becomes="the Pod's hostname"),
-    "podResources": lambda: native("resources", pod=True),
-    "sameAttachment": immutable,
-    "sameParent": immutable,
-    "strategyType": lambda: native("strategyType", types=["Recreate", "RollingUpdate"]),
-    "templateLabelsOfMap": lambda: native("templateLabels", map=True),
-    "volumeFieldRef": lambda: native("fieldRef", volume=True),
-    "volumeResourceRef": lambda: native("resourceFieldRef", volume=True),
-    "workloadNameWarning": lambda: native("nameWarning", becomes="Pod names and hostnames"),
-}
 
 
 # Conditions. A place is a dotted path from the current value; `$` begins at the current type, `$$` at its caller;
@@ -232,7 +198,6 @@ _RENAMED: dict[str, Callable[[], Node]] = {
 
 def is_set(place: str = ".", *, pointer: bool = False) -> Node:
     """The value is set: not null, "", [] or {}; with `pointer`, anything but null."""
-    check_flag("pointer", pointer)
     return {"set": True, "at": place} | ({"pointer": True} if pointer else {})
 
 
@@ -251,7 +216,7 @@ def same(place: str, other: str) -> Node:
 
 def count_of(fields: Sequence[str], low: int, high: int | None = None) -> Node:
     """True if between `low` and `high` of the fields are not null."""
-    return {"count": read_list("fields", fields, check_text), "min": low} | ({} if high is None else {"max": high})
+    return {"count": list(fields), "min": low} | ({} if high is None else {"max": high})
 
 
 def entries(place: str, at_least: int) -> Node:
@@ -299,10 +264,8 @@ def not_(condition: Node) -> Node:
 
 
 def all_of(*conditions: Node) -> Node:
-    check_list("conditions", conditions, check_mapping)
     return {"all": list(conditions)}
 
 
 def any_of(*conditions: Node) -> Node:
-    check_list("conditions", conditions, check_mapping)
     return {"any": list(conditions)}

@@ -3,15 +3,11 @@
 from typing import Any
 
 from knarr.declare.json import Node, node
-from knarr.declare.rules import any_of
 
 
 def overwrite(path: str, value: Any, *, when: Node | None = None) -> Node:
     """Set a field to a constant, replacing any existing value."""
     return {**node("step", "set", path=path, when=when), "value": value}
-
-
-set_to = overwrite  # alias: the first release used this name
 
 
 def clear(path: str, *, when: Node | None = None) -> Node:
@@ -33,8 +29,4 @@ KEEP_METADATA = tuple(
 
 def native(name: str) -> Node:
     """A step written in Rust (rust/knarr-kinds)."""
-    # The two names below are accepted for compatibility. In earlier releases, those steps dropped feature-gated fields.
-    # No step needs to do so, because the core drops such fields for every kind.
-    if name == "disabledDeviceFields":
-        return clear("spec", when=any_of())  # never applies
-    return node("step", "native", name="lateDefaults" if name == "gatedFields" else name)
+    return node("step", "native", name=name)

@@ -161,8 +161,6 @@ def test_built_in_routes_see_a_setting_that_is_assigned_to_the_server(server, mo
 def test_mistakes_in_a_route_are_reported_where_they_are_made(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ValueError, match="must be 'GET'"):
         BuiltInRoute("get", "/ask", ask)
-    with pytest.raises(TypeError, match="must be bytes"):
-        Response(200, "text")
     monkeypatch.setattr("knarr.apiserver.routes.security.ROUTES", routes.all_routes()[:1])
     with pytest.raises(ValueError, match=r"security\.py repeats the route"):
         routes.all_routes()

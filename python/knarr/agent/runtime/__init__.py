@@ -5,7 +5,6 @@ decides what to start and when. Implementations: `cri` (any CRI endpoint), `dock
 containers). All of them must pass `tests/cluster/agent/test_runtime.py`.
 
 Times are integers, nanoseconds since the epoch, and 0 means "not yet", as in the CRI.
-The order of released fields is part of the public API, so add new fields after a `KW_ONLY` marker.
 """
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -13,8 +12,6 @@ from contextlib import contextmanager
 from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum
 from typing import Literal, Protocol
-
-from knarr._released import accepts_legacy_order
 
 __all__ = [
     "CgroupDriver",
@@ -100,7 +97,6 @@ class RuntimeInfo:
     recursive_readonly: bool = False  # The runtime's default handler supports recursive read-only mounts.
     selinux: bool = False  # The runtime applies SELinux labels to containers.
     strict_groups: bool = False  # The runtime obeys supplementalGroupsPolicy.
-    _: KW_ONLY
     cdi: bool = False  # The runtime obeys `cdi_devices`.
     handler_features: Mapping[str, HandlerFeatures] = field(default_factory=dict, hash=False)  # "" is the default.
 
@@ -114,7 +110,6 @@ class Namespaces:
     host_ipc: bool = False
     share_process: bool = False  # The pod's containers have one PID namespace.
     target: str = ""  # the id of the container whose PID namespace this one joins
-    _: KW_ONLY
     host_ids: range | None = None  # the host uids and gids that the pod's user namespace maps to, if it has one
 
 
@@ -169,7 +164,6 @@ class Security:
     readonly_paths: tuple[str, ...] = ()
     apparmor: str = ""  # like seccomp, with "Localhost:NAME"; "" lets the runtime decide
     selinux: SELinuxLabel | None = None
-    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -182,7 +176,6 @@ class Mount:
     propagation: str = "None"  # "None", "HostToContainer" or "Bidirectional"
     recursive_readonly: bool = False
     selinux_relabel: bool = False
-    _: KW_ONLY
     idmapped: bool = True  # In a user namespace, the mount's files show the owners that they have on the host.
 
 
@@ -216,14 +209,8 @@ class SandboxSpec:
     limits: Limits = Limits()
     runtime_handler: str = ""
     overhead: Limits = Limits()
-    _: KW_ONLY
 
 
-@accepts_legacy_order(
-    3, "image_name", "command", "args", "working_dir", "env", "mounts", "devices", "labels", "annotations", "log_path",
-    "stdin", "stdin_once", "tty", "limits", "security", "namespaces",
-    when=lambda value: value not in ("main", "init", "sidecar"),
-)  # fmt: skip
 @dataclass(frozen=True)
 class ContainerSpec:
     """The request for a container."""
@@ -250,7 +237,6 @@ class ContainerSpec:
     security: Security = Security()
     namespaces: Namespaces = Namespaces()
     block_volumes: tuple[Device, ...] = ()
-    _: KW_ONLY
     plugin_devices: tuple[Device, ...] = ()
     cdi_devices: tuple[str, ...] = ()  # names of the Container Device Interface, such as "nvidia.com/gpu=0"
 
@@ -273,7 +259,6 @@ class Sandbox:
     ips: tuple[str, ...] = ()
     labels: Mapping[str, str] = field(default_factory=dict)
     annotations: Mapping[str, str] = field(default_factory=dict)
-    _: KW_ONLY
     runtime_handler: str = ""
 
 
@@ -311,7 +296,6 @@ class Image:
     uid: int | None = None
     username: str = ""
     pinned: bool = False  # The image must not be removed.
-    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -332,7 +316,6 @@ class ContainerStats:
     rss: int
     writable: int  # the size of the container's writable layer
     nano_cores: int = 0  # the current CPU usage, in billionths of a core
-    _: KW_ONLY
     writable_inodes: int = 0
 
 

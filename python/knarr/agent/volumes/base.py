@@ -2,11 +2,10 @@
 
 import math
 from collections.abc import Awaitable, Callable, Hashable, Mapping
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from knarr._released import accepts_legacy_order
 from knarr.kits.system.presence import exists
 from knarr.volumes.disk.local_volumes import LocalVolumes
 
@@ -84,7 +83,6 @@ async def _no_volume(claim: str) -> Mapping[str, Any]:
     raise VolumeError(f"the volume of claim {claim} is unknown")
 
 
-@accepts_legacy_order(4, "mounts", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Context:
     """The inputs of a volume. `warn` and `inform` record an Event."""
@@ -103,7 +101,6 @@ class Context:
     inform: Callable[[str, str], None] = lambda _reason, _message: None
     csi: CsiManager | None = None
     local: LocalVolumes | None = None  # the node's `local-path` volumes
-    _: KW_ONLY
     images: UnpackedImages | None = None
     trust_bundles: TrustBundles | None = None
     certificates: PodCertificates | None = None

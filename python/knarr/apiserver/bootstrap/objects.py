@@ -9,7 +9,6 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Any
 
-from knarr._released import accepts_legacy_signature
 from knarr.api.scheduling_k8s_io.v1 import priorityclass
 from knarr.apiserver.bootstrap import flow, optional, policy
 from knarr.apiserver.local import Local
@@ -33,15 +32,6 @@ REQUEST_HEADERS = {
 }
 
 
-def _ensure_and_publish(local: Local, service_address: str, dns_address: str, masters: list[str], port: int) -> None:
-    """`ensure` and `publish` in one call. Takes the addresses of `kubernetes` and `kube-dns`, not the Service range."""
-    _ensure_defaults(local)
-    create_missing(local, kubernetes_service(service_address, port))
-    create_missing(local, dns_service(dns_address))
-    publish(local, masters, port)
-
-
-@accepts_legacy_signature(_ensure_and_publish)
 def ensure(local: Local, services: IPv4Network | IPv6Network, port: int, *, disabled: Collection[str] = ()) -> None:
     """Create the missing objects. `services` is the Service range, and `port` is the masters' API port."""
     _ensure_defaults(local, disabled)
@@ -103,7 +93,7 @@ def _ensure_namespaces_and_classes(local: Local) -> None:
         create_missing(local, wanted)
 
 
-def _ensure_defaults(local: Local, disabled: Collection[str] = ()) -> None:
+def _ensure_defaults(local: Local, disabled: Collection[str]) -> None:
     """Create the objects that depend on no address."""
     _ensure_namespaces_and_classes(local)
     ensure_policy(local, skipped=(optional.METRICS_ROLE,) if "metrics" in disabled else ())

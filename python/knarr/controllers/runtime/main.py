@@ -18,7 +18,6 @@ from typing import Any, Final
 lazy import uvloop
 
 from knarr._core import View
-from knarr._released import accepts_legacy_order
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import Resource
@@ -41,9 +40,6 @@ _log = logging.getLogger(__name__)
 _LEASE: Final = "knarr-controllers"
 
 
-@accepts_legacy_order(
-    5, "on_ready", "own_accounts", "metrics_port", "settings", when=lambda value: not isinstance(value, int)
-)
 @dataclass(slots=True)
 class RunConfig:
     """The configuration of the controllers' process."""
