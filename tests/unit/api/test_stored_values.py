@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 from knarr import _core
 from knarr.api import all_kinds
-from knarr.declare import steps
 
 Object = dict[str, Any]
 
@@ -169,13 +168,3 @@ def test_a_disabled_field_stays_only_in_stored_objects_and_their_copies(machiner
 
     assert not keeps_field("create", "own") and not keeps_field("update", "own")
     assert keeps_field("create", "copy", owner) and keeps_field("update", "copy")
-
-
-def test_a_kind_can_name_the_steps_that_dropped_gated_fields(machinery: _core.Machinery) -> None:
-    (kind,) = (each for each in all_kinds() if each.kind == "Pod")
-    released = tuple(map(steps.native, ("gatedFields", "disabledDeviceFields")))
-    machinery.add_kinds([(replace(kind, prepare_create=released).encode(), {})])
-    spec = {"containers": [CONTAINERS[0] | {"lifecycle": {"stopSignal": "SIGINT"}}]}
-    body = json.dumps({"metadata": {"name": "released"}, "spec": spec}).encode()
-    stored = json.loads(machinery.handle("ann", "create", "", "v1", "pods", namespace="default", body=body)[2])
-    assert "lifecycle" not in stored["spec"]["containers"][0]

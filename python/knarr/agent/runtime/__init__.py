@@ -9,7 +9,7 @@ Times are integers, nanoseconds since the epoch, and 0 means "not yet", as in th
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Literal, Protocol
 
