@@ -11,7 +11,7 @@ from types import ModuleType
 import click
 from knarr.api import all_kinds
 from knarr.cli.root import root
-from knarr.cluster.settings import declarations, location_flags
+from knarr.cluster.settings import host_config, location_flags
 from knarr.kits.api_level import API_LEVEL
 from knarr.kubectl import commands as kubectl_commands
 from knarr.kubectl.flags import Flag
@@ -43,7 +43,7 @@ explains each flag."""
 
 DATA_DIR_DEFAULT = "/var/lib/knarr; without root, the XDG state directory"
 DATA_DIR_FLAGS = ("--data-dir", "--config")
-HOST_FLAGS = tuple(f"--{setting.key}" for setting in declarations.HOST)
+HOST_FLAGS = tuple(f"--{setting.key}" for setting in host_config.HOST)
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

@@ -5,7 +5,7 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from knarr.cluster.settings.parsing import NODES_BITS_MAX
+from knarr.settings.parsing import NODES_BITS_MAX
 
 from bench.harness import report
 from bench.harness.results import Figure, Section

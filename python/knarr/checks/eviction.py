@@ -6,7 +6,7 @@ from typing import Final
 from knarr.checks.host import Host
 from knarr.checks.result import Result, ok, warning
 from knarr.cluster.config import Config
-from knarr.cluster.settings.node_settings import parse_thresholds
+from knarr.settings.node_settings import parse_thresholds
 
 _VITAL_SIGNALS: Final = {
     "memory.available": ("memory", "100Mi"),

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from knarr.checks.host import Host
 from knarr.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
-from knarr.cluster.settings import node_settings
 from knarr.kits.system.presence import exists
 from knarr.kits.text.quantity import resource_amount
 from knarr.network.linux.kernel import BRIDGE_FILTER, MODULES, SYSCTLS, sysctl_path
+from knarr.settings import node_settings
 
 CGROUP_ROOT = "/sys/fs/cgroup"
 CONTROLLERS = ("cpu", "memory", "pids")

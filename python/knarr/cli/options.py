@@ -9,10 +9,10 @@ import click
 
 from knarr.cluster import startup
 from knarr.cluster.config import Config, absolute_path, default_data_dir, resolve_config
-from knarr.cluster.settings import config_file, declarations, location_flags
-from knarr.cluster.settings.setting import AUTO, Setting, split_items
+from knarr.cluster.settings import config_file, host_config, location_flags
 from knarr.cluster.supervision import notify
 from knarr.kits.text.printing import echo, print_data
+from knarr.settings.setting import AUTO, Setting, split_items
 
 Function = Callable[..., Any]
 CONFIG_PATH = "knarr.config"  # the key of --config in click's context
@@ -76,10 +76,10 @@ def with_options(function: Function, declared: Sequence[Setting]) -> Function:
     return function
 
 
-etcd_settings = partial(with_options, declared=declarations.STORE_ACCESS)
+etcd_settings = partial(with_options, declared=host_config.STORE_ACCESS)
 join_settings = partial(with_options, declared=location_flags.JOIN)
-host_settings = partial(with_options, declared=declarations.HOST)
-s3_settings = partial(with_options, declared=declarations.S3)
+host_settings = partial(with_options, declared=host_config.HOST)
+s3_settings = partial(with_options, declared=host_config.S3)
 json_output = click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 
 

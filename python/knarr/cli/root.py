@@ -19,10 +19,10 @@ from knarr.kits.build_stamp import BUILD
 from knarr.kits.text.printing import escape
 lazy from knarr.client.command_headers import one_command
 lazy from knarr.client.recent_commands import note_mistyped
-lazy from knarr.cluster.settings import k3s_settings
 lazy from knarr.kubectl.changing_commands import noted
 lazy from knarr.kubectl.help import similar_commands
 lazy from knarr.kubectl.main import command_names as kubectl_names
+lazy from knarr.settings import k3s_settings
 
 #: The sections of `knarr --help`. Add each new command to a section. The help shows the first sentence of the
 #: command's docstring.

@@ -1,4 +1,4 @@
-"""Loads and resolves the settings of a host, which settings/declarations.py declares.
+"""Loads and resolves the settings of a host, which `knarr.settings` declares.
 
 The settings are saved in `config.json` in the data directory. So each role can be started with just `knarr ROLE
 --data-dir D`, and a second `knarr up` needs no flags to start the same cluster again. If that file is lost, its copy
@@ -26,20 +26,19 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import (
     backup_settings,
     config_file,
-    declarations,
     dual_stack,
-    k3s_settings,
-    notify_settings,
+    host_config,
     store_settings,
     synced,
     volume_backup_settings,
 )
 from knarr.cluster.settings.backup_s3_settings import is_url
-from knarr.cluster.settings.declarations import DEFAULTS as DEFAULTS
-from knarr.cluster.settings.declarations import FORMAT
-from knarr.cluster.settings.declarations import Config as Config
-from knarr.cluster.settings.setting import AUTO, OFF
+from knarr.cluster.settings.host_config import DEFAULTS as DEFAULTS
+from knarr.cluster.settings.host_config import FORMAT
+from knarr.cluster.settings.host_config import Config as Config
 from knarr.cluster.settings.validation import validate
+from knarr.settings import k3s_settings, notify_settings
+from knarr.settings.setting import AUTO, OFF
 lazy from knarr.cluster.settings import exported_kubeconfig
 
 # Validators for the values in config.json, by the annotation of their field.
@@ -90,7 +89,7 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     )
     values["data_dir"] = directory
     dual_stack.resolve_masks(values, given)
-    for name in (*(each.field for each in declarations.SECURITY), *declarations.SYNCED, *declarations.SECRETS):
+    for name in (*(each.field for each in host_config.SECURITY), *host_config.SYNCED, *host_config.SECRETS):
         if values.get(name) in (OFF, (OFF,)):
             del values[name]
     if not given.get("cri") and given.get("runtime") in ("docker", "hollow"):
@@ -100,7 +99,7 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     values.setdefault("node_name", socket.gethostname().split(".")[0].lower())
     if "node_ip" not in values:
         values.update(node_ip=default_node_ip(), node_ip_detected=True)
-    for setting in declarations.HOST:
+    for setting in host_config.HOST:
         if setting.accepts_auto and values.get(setting.field) == AUTO:
             del values[setting.field]
         is_path = setting.type == "path" or (setting.type == "location" and not is_url(values.get(setting.field)))
@@ -136,7 +135,7 @@ def sticky_fields(joined: bool) -> list[str]:
     On a joined host, they include the cluster-wide fields.
     """
     scopes = ("synced", "cluster") if joined else ("synced",)
-    return [each.field for each in declarations.HOST if each.sticky or each.scope in scopes]
+    return [each.field for each in host_config.HOST if each.sticky or each.scope in scopes]
 
 
 def drop_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> None:

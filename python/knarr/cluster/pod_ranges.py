@@ -10,7 +10,6 @@ from knarr.cluster.api.admin_client import SECONDS_MAX, call, translate_api_erro
 from knarr.cluster.config import Config
 from knarr.cluster.ipv6_ranges import SERVICE_CIDRS
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.parsing import NODES_BITS_MAX
 from knarr.conventions import ipv6
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
 from knarr.kits.objects import Object
@@ -23,6 +22,7 @@ from knarr.network.pod_routes.pod_ranges import (
     parse_range,
 )
 from knarr.network.values import ignore_warning, parse_address, parse_each, parse_network
+from knarr.settings.parsing import NODES_BITS_MAX
 lazy from knarr.checks.network import overlapping_routes
 lazy from knarr.cluster.settings.virtual_settings import addresses_by_flag
 

@@ -34,12 +34,12 @@ from knarr.cluster.pki.rotation_state import (
     Rotation,
 )
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.crypto.pem import key_id_of_secret
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object, condition, namespaced_name
 from knarr.kits.text.timestamps import format_time, parse_time
+from knarr.settings.registration import CONTROL_PLANE
 lazy from knarr.cluster.documents import LaggardEntry, RotationStatus
 
 SECRETS = f"/api/v1/namespaces/{NAMESPACE}/secrets"

@@ -30,20 +30,20 @@ from knarr.cluster.settings import (
     audit,
     backup_settings,
     config_file,
-    declarations,
     dual_stack,
     exposed_files,
+    host_config,
     log_config,
     security,
     synced,
     token_issuer,
 )
 from knarr.cluster.settings.config_file import ConfigFile
-from knarr.cluster.settings.setting import OFF, describe_value, flag_of, visible_flags, whole_value
 from knarr.cluster.settings.validation import check_grace_fits, validate
 from knarr.cluster.waiting import Say
 from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
+from knarr.settings.setting import OFF, describe_value, flag_of, visible_flags, whole_value
 lazy from knarr.cluster.settings import virtual_settings
 lazy from knarr.cluster.settings.authentication import check_issuers_differ  # loads the core
 
@@ -136,7 +136,7 @@ def without_repeated(
     Otherwise an old file or script would undo a later change.
     """
     kept, last = dict(values), {each.partition("=")[0]: each for each in saved.get("last_given", ())}
-    for name in (each for each in declarations.SYNCED if values.get(each) is not None):
+    for name in (each for each in host_config.SYNCED if values.get(each) is not None):
         value = DEFAULTS[name] if values[name] in (OFF, (OFF,)) else values[name]
         current, entry = saved.get(name, DEFAULTS[name]), f"{name}={_comparable(value)}"
         is_node = saved.get("role") == "node"
@@ -174,7 +174,7 @@ def configure(request: RequestedSettings, say: Say) -> Config:
         if config.service_account_issuer:
             check_issuers_differ(config, security.saved_file_contents(config))
         backup_settings.require_encryption_for_new_bucket(config, saved_settings(request.data_dir), request.values)
-        config = synced.mark_changed(config, request.values.keys() & declarations.SYNCED)
+        config = synced.mark_changed(config, request.values.keys() & host_config.SYNCED)
         if not saved_settings(request.data_dir):
             if "server" in request.values:
                 raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
@@ -204,12 +204,12 @@ def configure(request: RequestedSettings, say: Say) -> Config:
     if "--server" in request.origins and not before.join:
         say(f"warning: {request.origins['--server']}: server has no effect, because this host created its cluster")
     report_removed_keys(config, before, request, say)
-    for name in declarations.SHARED:
+    for name in host_config.SHARED:
         if getattr(config, name) != getattr(before, name) and name not in dual_stack.SEED_FIELDS:
             say(f"warning: {flag_of(name)} changes on this host only; make the same change on all other hosts")
     if config.master and len(masters.known_addresses(config)) > 1:
         for flag in config.differing_flags(before):
-            if any(flag == f"--{each.key}" for each in declarations.SECURITY):
+            if any(flag == f"--{each.key}" for each in host_config.SECURITY):
                 say(f"warning: {flag} changes on this master only; make the same change on all other masters")
     return with_current_address(config, say)
 
@@ -217,7 +217,7 @@ def configure(request: RequestedSettings, say: Say) -> Config:
 def report_removed_keys(config: Config, before: Config, request: RequestedSettings, say: Say) -> None:
     """Name each setting that came from the file at the last start, and does not now."""
     sticky = sticky_fields(joined=bool(before.join))
-    for name in (each.field for each in declarations.HOST if each.field in before.file_fields):
+    for name in (each.field for each in host_config.HOST if each.field in before.file_fields):
         if name in (*config.file_fields, *request.values):
             continue
         key, value = config_file.documented_key(flag_of(name)[2:]), whole_value(config, name)

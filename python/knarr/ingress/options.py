@@ -9,10 +9,10 @@ from typing import Any, Final
 from cryptography import x509
 
 from knarr.cluster.refusal import Refusal, os_error_refusal
-from knarr.cluster.settings.setting import OFF, flag_of, split_items
 from knarr.files.documents import to_utf8
 from knarr.kits.crypto.certificates import pem_of
 from knarr.kits.system.bounded_read import read_file
+from knarr.settings.setting import OFF, flag_of, split_items
 
 _LABEL: Final = r"\s*\w[-\w./]*=[-\w.]*\s*"
 _FORMS: Final = {

@@ -10,10 +10,10 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from knarr.cluster.settings.notify_settings import Service
 from knarr.kits.text.printing import escape_line
 from knarr.kits.text.wording import format_count
 from knarr.notifications.ledger import Message
+from knarr.settings.notify_settings import Service
 
 TEXT_BYTES_MAX: Final = 4000  # ntfy turns a message of 4,096 bytes or more into an attachment.
 SLACK_LENGTH_MAX: Final = 3000

@@ -5,10 +5,10 @@ from typing import Final, Protocol
 from urllib.parse import urlsplit
 
 from knarr.cluster.config import Config
-from knarr.cluster.settings import notify_settings
 from knarr.notifications import formats, transport
 from knarr.notifications.ledger import Message
 from knarr.notifications.transport import DeliveryError, ReceiverGone, Response
+from knarr.settings import notify_settings
 from knarr.status.delivery_status import COMMAND, URL
 
 #: healthchecks.io responds with 200 to pings that it ignores. Source: its "Pinging API".

@@ -15,11 +15,11 @@ from urllib.error import URLError
 from urllib.parse import SplitResult, unquote_to_bytes, urlsplit
 
 from knarr.client.kubeconfig import proxy_of_environment
-from knarr.cluster.settings.notify_settings import service_of
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.crypto.tls import client_context
 from knarr.logs.http import describe_failure
 from knarr.notifications.formats import Body
+from knarr.settings.notify_settings import service_of
 
 REQUEST_SECONDS_MAX = 10.0
 COMMAND_SECONDS_MAX = 30.0

@@ -14,11 +14,11 @@ from knarr.cluster import identity
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import is_url
-from knarr.cluster.settings.parsing import NEVER
 from knarr.cluster.supervision.processes import role_process
 from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.kits.objects import Object, annotations_of
 from knarr.kits.text.timestamps import seconds_or_zero
+from knarr.settings.parsing import NEVER
 from knarr.status.reads import find
 from knarr.volumes.conventions.backup_states import state_of
 from knarr.volumes.conventions.backups import OVERDUE_SECONDS, BackupResult

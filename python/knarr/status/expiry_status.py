@@ -19,10 +19,10 @@ from knarr.cluster.pki import credentials, rotation_state
 from knarr.cluster.pki.host_certificates import REPLACED_ADMIN_FILE
 from knarr.cluster.pki.repair_hints import RENEW
 from knarr.cluster.refusal import JOIN_AGAIN
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
 from knarr.kits.crypto.certificates import LEAF_DAYS, is_issued_by
 from knarr.kits.text.timestamps import format_time, parse_time
+from knarr.settings.registration import CONTROL_PLANE
 from knarr.status.reads import find, list_all
 from knarr.status.supplied_certificates import parse_certificates, read_certificates, supplied_certificates
 

@@ -7,14 +7,15 @@ from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.config import DEFAULTS, Config
 from knarr.cluster.pod_ranges import KNARR_NODE
-from knarr.cluster.settings import registration, synced
-from knarr.cluster.settings.parsing import PARTS
+from knarr.cluster.settings import synced
 from knarr.conventions import node_reports
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
 from knarr.conventions.node_faults import pod_traffic_problem
 from knarr.conventions.old_node_reports import POD_TRAFFIC
 from knarr.kits.api_level import KUBERNETES
 from knarr.kits.objects import Object, name_of
+from knarr.settings import registration
+from knarr.settings.parsing import PARTS
 from knarr.status.conflicts import FINDERS, format_some_names
 from knarr.status.findings import CLUSTER
 from knarr.status.reads import list_all

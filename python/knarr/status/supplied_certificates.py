@@ -12,9 +12,9 @@ from cryptography import x509
 
 from knarr.cluster.config import Config
 from knarr.cluster.settings import log_config
-from knarr.cluster.settings.setting import flag_of
 from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists, is_file
+from knarr.settings.setting import flag_of
 lazy from knarr.agent import AgentError
 lazy from knarr.agent.images import registries
 

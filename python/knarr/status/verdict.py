@@ -7,12 +7,12 @@ from functools import partial
 
 from knarr.client.resources import NODES
 from knarr.cluster.config import Config
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.conventions import planned_stops
 from knarr.conventions.faults import SEVERITIES, Finding, ObjectRef, count_by_severity, host_ref, is_lasting
 from knarr.conventions.node_faults import on_own_host
 from knarr.diagnosis.report import Diagnosis, Status
 from knarr.kits.objects import is_ready, name_of
+from knarr.settings.registration import CONTROL_PLANE
 from knarr.status.findings import CLUSTER
 from knarr.status.master_status import is_joining
 from knarr.status.reads import find, list_all

@@ -12,10 +12,10 @@ from knarr.cluster.api import admin_client
 from knarr.cluster.api.admin_client import SECONDS_MAX
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.parsing import NEVER
 from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.wording import command
+from knarr.settings.parsing import NEVER
 from knarr.status.master_status import PATH as MASTERS_PATH
 from knarr.status.volume_survey import VolumeSurvey
 from knarr.volumes.conventions.backup_states import WORST_FIRST, VolumeBackupState, state_of

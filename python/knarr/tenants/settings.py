@@ -7,12 +7,12 @@ from dataclasses import asdict, dataclass, fields, replace
 from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.parsing import DNS_1123_SUBDOMAIN
-from knarr.cluster.settings.setting import split_items
 from knarr.conventions.tenants import TENANT_OPTIONS
 from knarr.ingress.settings import NAMESPACE as INGRESS_NAMESPACE
 from knarr.kits.objects import Object
 from knarr.kits.text.quantity import quantity
+from knarr.settings.parsing import DNS_1123_SUBDOMAIN
+from knarr.settings.setting import split_items
 
 NAME: Final = "knarr-tenant"  # the name of the objects in the namespace, and of their field manager
 HOSTS: Final = "knarr.dev/hosts"  # The server enforces this annotation.

@@ -19,8 +19,8 @@ from knarr.cluster.backup import backup_locations, backup_s3, backup_state, back
 from knarr.cluster.config import Config, load, resolve_config, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import parse
-from knarr.cluster.settings.setting import flag_of
 from knarr.conventions.faults import host_ref
+from knarr.settings.setting import flag_of
 from knarr.status import backup_status
 from knarr.volumes.commands import password_command
 from knarr.volumes.master import password

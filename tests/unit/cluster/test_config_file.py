@@ -16,10 +16,11 @@ from knarr.cluster.config import Config, is_primary, load, resolve_config, resol
 from knarr.cluster.hosts import join_request
 from knarr.cluster.pki.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import config_file, log_config, node_settings
+from knarr.cluster.settings import config_file, log_config
 from knarr.cluster.supervision import node_netns
 from knarr.kits.system import trusted_paths
 from knarr.logs.settings import LogEndpoint, LogSettings
+from knarr.settings import node_settings
 
 
 class Machine:
@@ -110,7 +111,7 @@ def test_relative_paths_start_at_the_file(machine: Machine) -> None:
         ("detach: true", "cannot be set in a file"),
         ("max-pods: true", "must be a whole number"),
         ("max-pods: [5]", "must be a single value"),
-        ("max-pods: -5", "is not a number of pods"),
+        ("max-pods: -5", "--max-pods -5 is out of range"),
         ("max-pods:", "has no value"),
         ("max-pods 5\nruntime: cri", "could not find expected ':'"),
         ("\tmax-pods: 5", "indent with spaces"),

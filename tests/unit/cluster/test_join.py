@@ -13,7 +13,7 @@ from knarr.cluster.hosts.join import join, parse_server_url
 from knarr.cluster.hosts.join_request import check_clock, request_join
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import registration
+from knarr.settings import registration
 
 TOKEN, HASH = "abcdef.0123456789abcdef", "sha256:" + "0" * 64
 

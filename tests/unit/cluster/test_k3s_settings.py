@@ -7,7 +7,8 @@ from click.testing import CliRunner
 from knarr.cli.root import root
 from knarr.cluster.config import resolve_config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import config_file, k3s_settings, parsing
+from knarr.cluster.settings import config_file
+from knarr.settings import k3s_settings, parsing
 
 
 def test_hints_name_only_settings_that_exist_and_hide_none():

@@ -1,7 +1,7 @@
 """Goal: a master's Node gets its role, and other people's taints stay. Method: the patch for a given Node."""
 
 from knarr.cluster.roles.master_node import TAINT, TAINT_ANNOTATION, master_node_patch
-from knarr.cluster.settings.registration import CONTROL_PLANE
+from knarr.settings.registration import CONTROL_PLANE
 
 
 def test_an_existing_node_gets_the_label_and_keeps_an_administrators_taint() -> None:

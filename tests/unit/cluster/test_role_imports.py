@@ -10,7 +10,7 @@ AT_START = {
     "server": """
 from knarr.apiserver import encoded_kinds, routes
 from knarr.cluster.child import compute_in_child
-from knarr.cluster.settings.parsing import parse_schedule
+from knarr.settings.parsing import parse_schedule
 kinds = encoded_kinds.load(compute_in_child(lambda: encoded_kinds.dump([], {}), "failed"))
 assert any(kind.hooks for kind in kinds) and routes.all_routes() and parse_schedule("0 * * * *")
 """,

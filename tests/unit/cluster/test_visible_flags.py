@@ -1,7 +1,7 @@
 """Goal: /flagz shows a master's settings, but no credentials. Method: settings with passwords in their URLs."""
 
 from knarr.cluster.config import Config
-from knarr.cluster.settings.setting import visible_flags
+from knarr.settings.setting import visible_flags
 
 
 def test_flags_have_their_values_but_no_credentials() -> None:

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
 
-from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.host_config import Config
 from knarr.conventions.faults import FaultType, Finding, ObjectRef, Severity
 from knarr.diagnosis.report import Diagnosis
 from knarr.notifications import formats

@@ -23,13 +23,14 @@ from knarr.client.resources import (
 from knarr.cluster.backup import backup_state
 from knarr.cluster.pod_ranges import KNARR_NODE
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import registration, security, synced
+from knarr.cluster.settings import security, synced
 from knarr.conventions import node_reports
 from knarr.kits.api_level import KUBERNETES
 from knarr.manifests import directory, records
 from knarr.network.balancer_status import CONFLICT_CONDITION
 from knarr.network.virtual import pool, record
 from knarr.network.virtual.record import Record
+from knarr.settings import registration
 from knarr.status import address_status, backup_status, parts_status, pool_change, security_status
 
 from tests.support.memory_api import api_error, condition

@@ -14,12 +14,12 @@ from knarr.client.errors import ConnectionFailed
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PODS, SECRETS
 from knarr.cluster import encryption
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.conventions import node_reports, planned_stops
 from knarr.conventions.faults import VERDICT_PATH, FaultType, ObjectRef, host_ref
 from knarr.diagnosis import Diagnosis
 from knarr.diagnosis.containers import Container
 from knarr.kits.text.timestamps import format_time
+from knarr.settings.registration import CONTROL_PLANE
 from knarr.status import history_status
 from knarr.volumes.conventions.directories import DIRECTORIES_ANNOTATION, DirectoryReport, format_reports
 from knarr.volumes.disk.local_volumes import LocalVolumes

@@ -9,9 +9,9 @@ from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import lifecycle
 from knarr.cluster.config import is_given, load
 from knarr.cluster.hosts import membership
-from knarr.cluster.settings import declarations, volume_backup_settings
-from knarr.cluster.settings.setting import split_items
+from knarr.cluster.settings import host_config, volume_backup_settings
 from knarr.kits.text.printing import echo
+from knarr.settings.setting import split_items
 lazy from knarr.cluster.hosts.host_restore import Removal, remove_and_restore
 
 
@@ -21,8 +21,8 @@ def command() -> None:
 
 
 def _backup_settings(function: options.Function) -> options.Function:
-    declared = [each for each in declarations.HOST if each.field in volume_backup_settings.FIELDS]
-    return options.with_options(function, sorted(declared, key=lambda each: each in declarations.S3))
+    declared = [each for each in host_config.HOST if each.field in volume_backup_settings.FIELDS]
+    return options.with_options(function, sorted(declared, key=lambda each: each in host_config.S3))
 
 
 @command.command()

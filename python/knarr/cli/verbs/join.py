@@ -6,7 +6,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
-from knarr.cluster.settings.setting import flag_of
+from knarr.settings.setting import flag_of
 lazy from knarr.cluster.hosts.join import join
 
 

@@ -8,8 +8,8 @@ from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.config import load
 from knarr.cluster.pki.rotation_state import CA, KEYS, RENEWED, RETIRED
-from knarr.cluster.settings.node_settings import duration_seconds
 from knarr.kits.text.printing import echo
+from knarr.settings.node_settings import duration_seconds
 lazy from knarr.cluster import rotation
 lazy from knarr.cluster.rotation import RotationDriver
 

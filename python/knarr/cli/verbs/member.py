@@ -7,8 +7,8 @@ from knarr.cluster import lifecycle
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import load
 from knarr.cluster.hosts import membership
-from knarr.cluster.settings.parsing import parse_address
 from knarr.kits.text.printing import echo
+from knarr.settings.parsing import parse_address
 
 
 @click.group()

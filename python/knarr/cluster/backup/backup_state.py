@@ -17,8 +17,8 @@ from knarr.cluster.config import Config, write_private
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_settings
-from knarr.cluster.settings.parsing import parse_schedule
 from knarr.kits.system.presence import exists, glob
+from knarr.settings.parsing import parse_schedule
 
 if TYPE_CHECKING:
 

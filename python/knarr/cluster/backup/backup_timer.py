@@ -19,10 +19,10 @@ from knarr.cluster.backup import backup_state
 from knarr.cluster.backup.backup_state import BackupState
 from knarr.cluster.config import Config
 from knarr.cluster.settings import backup_settings
-from knarr.cluster.settings.parsing import parse_schedule
 from knarr.cluster.supervision import notify
 from knarr.cluster.supervision.processes import knarr_command
 from knarr.kits import prometheus
+from knarr.settings.parsing import parse_schedule
 
 POLL_SECONDS: Final = 30  # Poll, because the clock may jump and users make backups too.
 BACKUP_SECONDS_MAX: Final = 3 * 3600

@@ -28,9 +28,9 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_s3_settings, backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url
-from knarr.cluster.settings.parsing import parse_schedule
 from knarr.kits.system.paths import make_directory, sync_directory
 from knarr.kits.system.presence import exists
+from knarr.settings.parsing import parse_schedule
 
 
 def create_backup(config: Config) -> Backup:

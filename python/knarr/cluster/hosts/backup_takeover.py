@@ -12,10 +12,10 @@ from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
 from knarr.cluster.settings.backup_s3_settings import is_url
-from knarr.cluster.settings.parsing import NEVER
-from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.settings.volume_backup_settings import FIELDS, POLICY_FIELDS
 from knarr.kits.text.wording import command, format_names
+from knarr.settings.parsing import NEVER
+from knarr.settings.setting import flag_of
 from knarr.volumes.master import masters
 
 

@@ -26,11 +26,11 @@ from knarr.cluster.hosts import inner_backups
 from knarr.cluster.paths import Paths
 from knarr.cluster.pki.prepare import LOST_AND_FOUND, has_only_kept_data
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.supervision.processes import supervisor_of
 from knarr.cluster.waiting import Say
 from knarr.kits import tree
 from knarr.kits.system.presence import exists, glob, is_dir, is_symlink
+from knarr.settings.registration import CONTROL_PLANE
 from knarr.volumes.disk import record_copies
 from knarr.volumes.disk.bin import BIN_DIRECTORY, BinEntry, new_entry_id
 from knarr.volumes.disk.local_volumes import DEFAULT_DIRECTORY, RECORDS_DIRECTORY, LocalVolumes, Record

@@ -27,9 +27,9 @@ from knarr.cluster.hosts.tokens import TOKEN
 from knarr.cluster.pki.prepare import is_unused, make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import audit, dual_stack, log_config, security
-from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.waiting import Say
 from knarr.kits.system.presence import exists
+from knarr.settings.setting import flag_of
 lazy from knarr.cluster.hosts.rejoin import rejoin
 
 

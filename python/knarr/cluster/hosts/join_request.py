@@ -28,12 +28,12 @@ from knarr.cluster.config import DEFAULTS, Config, write_private
 from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import dual_stack, security, store_settings
-from knarr.cluster.settings.declarations import FOLLOWED, SHARED
-from knarr.cluster.settings.setting import describe_value, flag_of
+from knarr.cluster.settings.host_config import FOLLOWED, SHARED
 from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.crypto.tls import UntrustedCertificate
 from knarr.kits.deadline import Deadline
+from knarr.settings.setting import describe_value, flag_of
 lazy from knarr.cluster.documents import JoinReply, JoinRequest
 lazy from knarr.kits.crypto.certificates import create_signing_request, key_hash, make_key, pem_of_key
 

@@ -28,11 +28,11 @@ from knarr.cluster.hosts import deletion
 from knarr.cluster.hosts.lost_host import LostHost
 from knarr.cluster.pki.rotation_state import secret_value
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object, has_ended, labels_of, name_of
 from knarr.kits.system.presence import is_dir
+from knarr.settings.registration import CONTROL_PLANE
 from knarr.volumes.conventions.backup_states import state_of
 from knarr.volumes.master import objects
 lazy from knarr.agent.node.duplicate import foreign_address

@@ -37,7 +37,7 @@ from knarr.cluster.pki.credentials import certificate_problem
 from knarr.cluster.pki.key_file import key_file_problem
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
-from knarr.cluster.settings.declarations import SECURITY
+from knarr.cluster.settings.host_config import SECURITY
 from knarr.cluster.settings.security import load_security_files
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.supervision.processes import STOP_SECONDS_MAX, role_process, supervisor_of

@@ -33,7 +33,7 @@ from knarr.cluster.pki.key_file import check_key_directory
 from knarr.cluster.pki.prepare import is_unused, make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, store_settings, synced
-from knarr.cluster.settings.declarations import FOLLOWED, SECURITY
+from knarr.cluster.settings.host_config import FOLLOWED, SECURITY
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.supervision.processes import role_process, try_lock
 from knarr.cluster.supervision.supervisor import log_command

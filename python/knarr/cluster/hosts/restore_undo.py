@@ -15,7 +15,7 @@ from knarr.cluster.config import DEFAULTS, Config, saved_settings
 from knarr.cluster.hosts import restored_copy
 from knarr.cluster.paths import Paths
 from knarr.cluster.settings import store_settings, synced
-from knarr.cluster.settings.declarations import FOLLOWED, SECURITY, SHARED
+from knarr.cluster.settings.host_config import FOLLOWED, SECURITY, SHARED
 from knarr.cluster.waiting import Say
 from knarr.kits.system.presence import exists, glob, is_dir
 

@@ -14,12 +14,12 @@ from knarr.cluster import identity
 from knarr.cluster.config import DEFAULTS, Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import synced
-from knarr.cluster.settings.declarations import FOLLOWED
-from knarr.cluster.settings.parsing import NEVER
-from knarr.cluster.settings.setting import describe_value, flag_of
+from knarr.cluster.settings.host_config import FOLLOWED
 from knarr.cluster.waiting import Say
 from knarr.errors import NotFound
 from knarr.ingress.settings import IngressSettings
+from knarr.settings.parsing import NEVER
+from knarr.settings.setting import describe_value, flag_of
 
 # A copy resets these settings. Otherwise it would take the original's addresses, send its own clients to the original,
 # or mix its logs with the original's.

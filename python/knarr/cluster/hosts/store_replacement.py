@@ -10,7 +10,7 @@ from typing import Final
 from knarr.cluster.config import Config
 from knarr.cluster.paths import Paths
 from knarr.cluster.pki.prepare import LOST_AND_FOUND
-from knarr.cluster.settings import declarations
+from knarr.cluster.settings import host_config
 from knarr.kits.system.paths import make_directory, sync_directory
 from knarr.kits.system.presence import exists, is_dir, is_file
 
@@ -31,7 +31,7 @@ def move_store_and_keys_aside(config: Config) -> Path | None:
     for file in (paths.config, paths.config_copy, paths.synced_settings, paths.group, paths.masters, paths.invitation):
         if is_file(file):
             shutil.copy2(file, aside)
-    named = [getattr(config, each.field) for each in declarations.HOST if each.type == "path"]
+    named = [getattr(config, each.field) for each in host_config.HOST if each.type == "path"]
     kept = [Path(each) for each in named if each and each != config.encryption_provider_config]
     for folder in folders:
         move_entries(folder, aside / folder.name, kept)

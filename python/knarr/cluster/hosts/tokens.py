@@ -18,8 +18,8 @@ from knarr.client.errors import NotFound
 from knarr.cluster.api.admin_client import call, translate_api_errors
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.node_settings import duration_seconds
 from knarr.kits.text.timestamps import format_time, parse_time
+from knarr.settings.node_settings import duration_seconds
 lazy from knarr.kits.crypto.certificates import key_hash
 
 SECRETS = "/api/v1/namespaces/kube-system/secrets"

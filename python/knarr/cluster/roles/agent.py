@@ -17,9 +17,10 @@ from knarr.cluster.config import Config, is_primary
 from knarr.cluster.pki import kubeconfig
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import node_key_follower, settings_followers
-from knarr.cluster.settings import log_config, node_settings, registration, shared, store_settings, volume_settings
+from knarr.cluster.settings import log_config, shared, store_settings
 from knarr.cluster.supervision import node_netns, notify
 from knarr.network.virtual.pool import VirtualConfig, parse_pool
+from knarr.settings import node_settings, registration, volume_settings
 lazy from knarr.agent.agent import Companion, CompanionTask
 
 log = logging.getLogger(__name__)

@@ -9,8 +9,8 @@ from typing import Any
 from knarr.apiserver.local import ANY_REVISION, Local
 from knarr.apiserver.membership import PORT_ANNOTATION
 from knarr.cluster.config import Config
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.errors import StatusError
+from knarr.settings.registration import CONTROL_PLANE
 
 TAINT = {"key": CONTROL_PLANE, "effect": "NoSchedule"}
 # This annotation marks a taint that comes from the setting, not from an administrator.

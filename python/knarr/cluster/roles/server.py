@@ -36,13 +36,11 @@ from knarr.cluster.settings import (
     authentication,
     dual_stack,
     log_config,
-    parsing,
     security,
     store_quota,
     store_settings,
     token_issuer,
 )
-from knarr.cluster.settings.setting import visible_flags
 from knarr.cluster.supervision import log_level, notify
 from knarr.cluster.supervision.processes import role_process
 from knarr.conventions import node_leases
@@ -51,6 +49,8 @@ from knarr.kits.system.memory import release_memory
 from knarr.kits.system.presence import exists
 from knarr.kits.text.quantity import quantity
 from knarr.kits.ticks import until_tick
+from knarr.settings import parsing
+from knarr.settings.setting import visible_flags
 lazy from knarr.status.delivery_status import current_state
 
 # How often the certificate files are checked.

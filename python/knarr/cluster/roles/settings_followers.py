@@ -19,7 +19,7 @@ from knarr.client.resources import NODES
 from knarr.cluster.config import Config
 from knarr.cluster.pki.rotation_state import NAMESPACE, SECRET, secret_value
 from knarr.cluster.settings import synced
-from knarr.cluster.settings.declarations import HOST
+from knarr.cluster.settings.host_config import HOST
 from knarr.cluster.settings.validation import check_setting
 from knarr.errors import NotFound
 from knarr.kits.ticks import ticks_with_changes

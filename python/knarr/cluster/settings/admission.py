@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import Config
-from knarr.cluster.settings.setting import FileField
+from knarr.cluster.settings.host_config import Config
 from knarr.files import admission_manifests, kube_file
 from knarr.files.admission_manifests import DIRECTORY, PLUGINS
 from knarr.files.kube_file import FieldSteps, KubeFile, OneOf, Required, Unsupported
 from knarr.kits.api_level import MAJOR, MINOR
+from knarr.settings.setting import FileField
 lazy from knarr.admission import BUILT_IN, all_plugins, optional_plugins
 
 POD_SECURITY: Final = "PodSecurity"

@@ -5,9 +5,9 @@ from pathlib import Path
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security
-from knarr.cluster.settings.declarations import DEFAULTS, HOST, Config
-from knarr.cluster.settings.setting import flag_of
+from knarr.cluster.settings.host_config import DEFAULTS, HOST, Config
 from knarr.kits.system.presence import is_dir, is_file
+from knarr.settings.setting import flag_of
 lazy from knarr.apiserver.audit import AuditOptions
 lazy from knarr.apiserver.audit.log_file import LogFile
 

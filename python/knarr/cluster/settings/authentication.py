@@ -12,11 +12,11 @@ from urllib.parse import urlsplit
 from knarr import _core
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import token_issuer
-from knarr.cluster.settings.declarations import SECURITY, Config
-from knarr.cluster.settings.setting import FileField
+from knarr.cluster.settings.host_config import SECURITY, Config
 from knarr.files import kube_file
 from knarr.files.kube_file import FieldSteps, OneOf, Required, Unsupported
 from knarr.kits.objects import Object
+from knarr.settings.setting import FileField
 
 Problems = Iterator[tuple[FieldSteps, str]]
 

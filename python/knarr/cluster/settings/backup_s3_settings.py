@@ -13,7 +13,7 @@ lazy import configparser
 lazy from importlib.util import find_spec
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import S3, Config
+from knarr.cluster.settings.host_config import S3, Config
 from knarr.kits.system.bounded_read import read_file
 
 FIELDS: Final = tuple(each.field for each in S3)

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
-from knarr.cluster.settings.declarations import Config
-from knarr.cluster.settings.parsing import NEVER
-from knarr.cluster.settings.setting import OFF
+from knarr.cluster.settings.host_config import Config
 from knarr.cluster.settings.unchecked import as_config
+from knarr.settings.parsing import NEVER
+from knarr.settings.setting import OFF
 
 STORE_RESERVE_BYTES: Final = 64 << 20
 """The space that a backup leaves free on the store's disk, because a full disk stops the store."""

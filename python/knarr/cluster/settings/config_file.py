@@ -16,17 +16,18 @@ lazy import difflib
 
 from knarr.client.local_cluster import HOST_CONFIG
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import declarations, k3s_settings, location_flags, log_config
+from knarr.cluster.settings import host_config, location_flags, log_config
 from knarr.cluster.settings.backup_s3_settings import is_url
-from knarr.cluster.settings.setting import AUTO, IPV6_FIELDS, OFF, Setting, split_items
 from knarr.codec import YamlNode
 from knarr.files.own_files import YAML_TAG, FileError, is_null, syntax_trees
 from knarr.kits.system.bounded_read import read_file
 from knarr.logs.settings import OPTIONS, LogEndpoint
+from knarr.settings import k3s_settings
+from knarr.settings.setting import AUTO, IPV6_FIELDS, OFF, Setting, split_items
 
 DEFAULT_PATH = HOST_CONFIG
 BYTES_MAX = 1 << 20
-KEYS = {each.key: each for each in (location_flags.DATA_DIR, *location_flags.JOIN, *declarations.HOST)}
+KEYS = {each.key: each for each in (location_flags.DATA_DIR, *location_flags.JOIN, *host_config.HOST)}
 SECTION = "logs"
 COMMAND_LINE_ONLY = ("config", "detach", "take-over", "output")
 # Maps the setting names of other programs to knarr's keys. A hint based on similar spelling would name the wrong key.
@@ -191,7 +192,7 @@ def parse_value(setting: Setting, node: YamlNode, directory: str) -> Any:
         if text.lower() not in BOOLEANS:
             raise Refusal(f"{key} must be true or false, not {text!r}", "use one of the two")
         return BOOLEANS[text.lower()]
-    if text == OFF and setting in declarations.SECURITY:
+    if text == OFF and setting in host_config.SECURITY:
         return text
     is_path = setting.type == "path" or (setting.type == "location" and not is_url(text))
     return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if is_path else text
@@ -212,7 +213,7 @@ def check_new_paths(file: ConfigFile, flags: Mapping[str, Any], saved: Mapping[s
         where = f"--{setting.key}" if name in flags else f"{file.path}, line {file.lines[name]}: {setting.key}"
         if name not in flags and (variable := re.search(r"\$(\{[^}]*\}|[A-Za-z_]\w*)", text)):
             raise Refusal(f"{where} has {variable[0]}, but variables are not expanded", "write the whole path")
-        if text == OFF and setting not in declarations.SECURITY:
+        if text == OFF and setting not in host_config.SECURITY:
             off = "set snapshot-schedule-cron to none" if name == "snapshot_dir" else "leave it out"
             raise Refusal(f"{where} cannot be switched off with none", f"{off}; for a path of that name, write ./none")
 

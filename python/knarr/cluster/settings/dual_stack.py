@@ -10,10 +10,10 @@ from ipaddress import IPv6Address, IPv6Network
 from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import Config
-from knarr.cluster.settings.parsing import NODES_BITS_MAX
-from knarr.cluster.settings.setting import IPV6_FIELDS, flag_of
+from knarr.cluster.settings.host_config import Config
 from knarr.conventions.ipv6 import NODE_PREFIX_DEFAULT, Ipv6Ranges
+from knarr.settings.parsing import NODES_BITS_MAX
+from knarr.settings.setting import IPV6_FIELDS, flag_of
 lazy from knarr.network.linux.ipv6 import detect_address
 
 POD_EXAMPLE: Final = "fd00:10:244::/56"

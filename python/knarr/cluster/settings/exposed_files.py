@@ -7,12 +7,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from knarr.cluster.settings import notify_settings
-from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.host_config import Config
 from knarr.cluster.settings.security import READERS
-from knarr.cluster.settings.setting import flag_of
 from knarr.kits.system.presence import is_dir
 from knarr.kits.system.trusted_paths import find_exposure
+from knarr.settings import notify_settings
+from knarr.settings.setting import flag_of
 lazy from knarr.cluster.settings.admission import manifest_directories  # loads the core
 
 _FIELDS: Final = (*READERS, "config_file", "cni_bin_dir", "encryption_provider_config", "store_ca")

@@ -1,6 +1,6 @@
 """The flags that say where a cluster is. The configuration file may have them too."""
 
-from knarr.cluster.settings.setting import Setting
+from knarr.settings.setting import Setting
 
 DATA_DIR = Setting("data-dir", "path", "DIR", "The directory of the cluster's files.")
 JOIN = (

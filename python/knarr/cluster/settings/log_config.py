@@ -3,9 +3,9 @@
 import dataclasses
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import Config
-from knarr.cluster.settings.parsing import parse_log_age
+from knarr.cluster.settings.host_config import Config
 from knarr.logs.settings import LogEndpoint, LogSettings
+from knarr.settings.parsing import parse_log_age
 lazy from knarr.kits.text.quantity import quantity
 lazy from knarr.logs import credentials as log_credentials  # loads OpenSSL
 

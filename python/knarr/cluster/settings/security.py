@@ -14,8 +14,8 @@ from typing import Any, Final
 lazy import hashlib  # loads OpenSSL
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import DEFAULTS, SECURITY, Config
-from knarr.cluster.settings.setting import FileField, describe_value, flag_of
+from knarr.cluster.settings.host_config import DEFAULTS, SECURITY, Config
+from knarr.settings.setting import FileField, describe_value, flag_of
 lazy from knarr.cluster.settings.admission import manifest_fingerprints  # loads the core
 
 READERS: Final[dict[FileField, str]] = {

@@ -2,8 +2,8 @@
 
 from typing import Any, Final
 
-from knarr.cluster.settings.declarations import HOST, SHARED, Config
 from knarr.cluster.settings.dual_stack import SEED_FIELDS
+from knarr.cluster.settings.host_config import HOST, SHARED, Config
 from knarr.kits.system.paths import short_id
 
 _USED_BY_MASTERS_ONLY: Final = ("node_cidr_mask_size", "service_node_port_range")

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.host_config import Config
 lazy from knarr.kits.system.memory_limit import memory_limit
 lazy from knarr.kits.text.quantity import quantity, whole_value
 

@@ -11,11 +11,11 @@ from typing import Any
 
 from knarr.cluster.child import run_in_child
 from knarr.cluster.refusal import Refusal, os_error_refusal
-from knarr.cluster.settings.declarations import Config
-from knarr.cluster.settings.setting import flag_of
+from knarr.cluster.settings.host_config import Config
 from knarr.cluster.settings.unchecked import as_config
 from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
+from knarr.settings.setting import flag_of
 lazy from knarr import _core
 
 SCHEME = "etcd://"

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from knarr.cluster.paths import Paths, write_private
-from knarr.cluster.settings.declarations import DEFAULTS, FOLLOWED, SYNCED, Config
+from knarr.cluster.settings.host_config import DEFAULTS, FOLLOWED, SYNCED, Config
 from knarr.kits.system.paths import read_if_present, short_id
 
 MASTER_PARTS: Final = ("local-path", "metrics", "history")  # Agents work the same without these parts.

@@ -3,7 +3,7 @@
 from typing import Final
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.host_config import Config
 
 BUILT_IN: Final = "https://kubernetes.default.svc.cluster.local"
 

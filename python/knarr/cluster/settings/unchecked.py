@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from knarr.cluster.settings.declarations import DEFAULTS, Config
+from knarr.cluster.settings.host_config import DEFAULTS, Config
 
 
 def as_config(values: Mapping[str, Any]) -> Config:

@@ -8,27 +8,18 @@ import re
 from pathlib import Path
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import (
-    audit,
-    backup_settings,
-    declarations,
-    dual_stack,
-    k3s_settings,
-    log_config,
-    node_settings,
-    security,
-    store_settings,
-)
-from knarr.cluster.settings.declarations import Config
-from knarr.cluster.settings.parsing import NODES_BITS_MAX, parse_domain, parse_network
-from knarr.cluster.settings.setting import Setting
+from knarr.cluster.settings import audit, backup_settings, dual_stack, host_config, log_config, security, store_settings
+from knarr.cluster.settings.host_config import Config
 from knarr.conventions import node_leases
+from knarr.settings import k3s_settings, node_settings
+from knarr.settings.parsing import NODES_BITS_MAX, parse_domain, parse_network
+from knarr.settings.setting import Setting
 lazy from knarr.cluster.settings import admission, authentication, virtual_settings
 
 
 def validate(config: Config) -> Config:
     """The validated settings, or a Refusal that names the flag and its valid values."""
-    for setting in declarations.HOST:
+    for setting in host_config.HOST:
         check_setting(setting, config)
     for runtime, endpoint in (("cri", config.cri), ("docker", config.docker)):
         if endpoint is None:
@@ -65,22 +56,16 @@ def check_setting(setting: Setting, config: Config) -> None:
         raise Refusal(f"{flag} is for masters", "leave it out")
     if setting.choices and value not in setting.choices:
         raise Refusal(f"{flag} {value!r} is not known", f"use one of: {', '.join(setting.choices)}")
-    if setting.maximum is not None and not 0 <= value <= setting.maximum:
-        raise Refusal(f"{flag} {value} is out of range", f"use 0 to {setting.maximum}")
+    if setting.between and not setting.between[0] <= value <= setting.between[1]:
+        raise Refusal(f"{flag} {value} is out of range", "use {} to {}".format(*setting.between))
     if setting.check is not None:
         setting.check(value)
 
 
 def check_lease_interval(config: Config) -> None:
     interval, grace = config.node_lease_interval, config.node_monitor_grace_period
-    if interval is None:
-        return
-    if interval != node_leases.supported_interval(interval):
-        raise Refusal(
-            f"--node-lease-interval {interval} is out of range",
-            f"use {node_leases.USUAL_INTERVAL_SECONDS} to {node_leases.LONGEST_INTERVAL_SECONDS}",
-        )
-    if grace != node_leases.USUAL_GRACE_SECONDS:  # The default grace period always fits: it grows with the interval.
+    # The default grace period always fits: it grows with the interval.
+    if interval is not None and grace != node_leases.USUAL_GRACE_SECONDS:
         check_grace_fits(interval, grace)
 
 
@@ -94,7 +79,7 @@ def check_grace_fits(interval: int, grace: int) -> None:
 
 def check_login_and_admission(config: Config) -> None:
     """Raises Refusal for invalid settings of login and admission. Most hosts have none, and need not load the code."""
-    if any(security.is_set(config, each.field) for each in declarations.SECURITY):
+    if any(security.is_set(config, each.field) for each in host_config.SECURITY):
         authentication.check(config)
         admission.check(config)
 

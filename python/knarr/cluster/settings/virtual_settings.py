@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 
 from knarr.cluster.address import is_on_vpn
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.host_config import Config
 from knarr.network.family import FAMILIES, IPV6
 from knarr.network.linux.addresses import list_addresses
 from knarr.network.virtual.link import Link, Packet, find_link

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
-from knarr.cluster.settings.declarations import DEFAULTS, Config
+from knarr.cluster.settings.host_config import DEFAULTS, Config
 from knarr.cluster.settings.unchecked import as_config
 from knarr.kits.system.bounded_read import read_file
 

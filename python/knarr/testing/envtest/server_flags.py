@@ -16,8 +16,8 @@ from knarr.conventions.ipv6 import Ipv6Ranges
 from knarr.kits.package_files import package_file
 from knarr.testing.envtest.flags import Flags, unsupported
 lazy from knarr.cluster.settings import admission, audit, authentication, security
-lazy from knarr.cluster.settings.declarations import Config
-lazy from knarr.cluster.settings.setting import settings_of
+lazy from knarr.cluster.settings.host_config import Config
+lazy from knarr.settings.setting import settings_of
 
 LOOPBACK: Final = "127.0.0.1"
 SERVICE_RANGE: Final = "10.0.0.0/24"

@@ -12,10 +12,10 @@ from knarr.client.protocol import Object
 from knarr.cluster import identity
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.parsing import NEVER
 from knarr.kits import restic
 from knarr.kits.objects import is_ready, name_of
 from knarr.kits.text.timestamps import format_micro_time, format_time, seconds_or_zero
+from knarr.settings.parsing import NEVER
 from knarr.volumes.conventions.backups import BackupResult
 from knarr.volumes.disk import claim_metadata
 from knarr.volumes.master import objects, retention

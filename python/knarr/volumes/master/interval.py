@@ -4,8 +4,8 @@ import math
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from knarr.cluster.settings.node_settings import duration_seconds
 from knarr.kits.text.human_time import duration
+from knarr.settings.node_settings import duration_seconds
 from knarr.volumes.conventions.backups import BackupInterval, BackupResult, describe_request
 
 FROZEN_FRACTION_MAX: Final = 0.01

@@ -17,7 +17,7 @@ from knarr.client.protocol import Client, Object
 from knarr.client.resources import CONFIG_MAPS, ENDPOINTS
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import DEFAULTS
+from knarr.cluster.settings.host_config import DEFAULTS
 from knarr.cluster.settings.volume_backup_settings import POLICY_FIELDS
 from knarr.conventions.faults import Finding
 from knarr.kits.objects import name_of

@@ -8,7 +8,7 @@ So a pause in the backups, or a clock that jumps ahead, does not make extra back
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
-from knarr.cluster.settings.parsing import NEVER, parse_schedule
+from knarr.settings.parsing import NEVER, parse_schedule
 from knarr.volumes.master.repository import Snapshot
 
 TIER_SECONDS: Final = (3600, 12 * 3600)

@@ -19,11 +19,11 @@ from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import is_url
-from knarr.cluster.settings.parsing import NEVER, parse_schedule
-from knarr.cluster.settings.volume_settings import parse_interval_min
 from knarr.kits.objects import annotations_of, is_ready, name_of
 from knarr.kits.restic import remove_other_caches
 from knarr.kits.system.paths import read_if_present, short_id
+from knarr.settings.parsing import NEVER, parse_schedule
+from knarr.settings.volume_settings import parse_interval_min
 from knarr.volumes.conventions.backups import (
     DUE_ANNOTATION,
     EVERY_ANNOTATION,

@@ -4,7 +4,7 @@ fake API and a fake table of mounts."""
 import pytest
 from knarr.cluster.hosts import deletion
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.registration import CONTROL_PLANE
+from knarr.settings.registration import CONTROL_PLANE
 from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 
 from tests.unit.cluster.host_fakes import ETCD, B, failing, member_of, new_master, new_node, page, refused, write_files

@@ -7,8 +7,8 @@ import pytest
 from knarr.cluster.api import group_record, masters
 from knarr.cluster.hosts import membership, tokens
 from knarr.cluster.hosts.lost_host import LostHost
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.kits.crypto.certificates import key_hash
+from knarr.settings.registration import CONTROL_PLANE
 from knarr.volumes.conventions.backups import PROVISIONED_BY, RESULT_ANNOTATION, BackupResult
 from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 

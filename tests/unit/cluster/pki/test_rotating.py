@@ -11,8 +11,8 @@ from knarr.cluster.config import load
 from knarr.cluster.pki import keyring, rotation_state
 from knarr.cluster.pki.rotation_state import ANNOTATION, SECRET
 from knarr.cluster.rotation import SECRETS, RotationDriver
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.files import encryption_file
+from knarr.settings.registration import CONTROL_PLANE
 
 from tests.unit.cluster.host_fakes import (
     ETCD,

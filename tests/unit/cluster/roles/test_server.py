@@ -18,8 +18,8 @@ from knarr.cluster.pki import raft_ca
 from knarr.cluster.pki.host_certificates import master_certificate_specs
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import api_address, ipv6_listener, master_node, metrics, server, service_range
-from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.errors import OpenError, StatusError
+from knarr.settings.registration import CONTROL_PLANE
 
 from tests.unit.cluster.host_fakes import (
     ETCD,

@@ -14,7 +14,7 @@ from knarr.cluster.hosts.join_ipv6 import check_ipv6
 from knarr.cluster.hosts.join_request import inherit_settings
 from knarr.cluster.hosts.restore import restored_settings
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.setting import visible_flags
+from knarr.settings.setting import visible_flags
 
 DETECT_ADDRESS = "knarr.network.linux.ipv6.detect_address"
 HOST = {"node_name": "a", "node_ip": "192.0.2.1", "runtime": "hollow"}

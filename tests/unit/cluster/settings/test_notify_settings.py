@@ -7,8 +7,8 @@ import pytest
 from knarr.cluster import startup
 from knarr.cluster.config import Config, load, resolve_config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.notify_settings import service_of
-from knarr.cluster.settings.setting import visible_flags
+from knarr.settings.notify_settings import service_of
+from knarr.settings.setting import visible_flags
 
 SECRETS = {"notify_url": "https://a/s3cret", "notify_command": "true s3cret", "heartbeat_url": "http://b/s3cret"}
 

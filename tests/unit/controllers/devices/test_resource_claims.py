@@ -3,9 +3,9 @@
 import pytest
 from knarr.client.protocol import Object
 from knarr.client.resources import NAMESPACES, PODS, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS
-from knarr.cluster.settings.parsing import DNS_1123_SUBDOMAIN
 from knarr.controllers import load
 from knarr.conventions.resource_claims import ADMIN_ACCESS_LABEL, FINALIZER, POD_CLAIM_ANNOTATION, pod_claims
+from knarr.settings.parsing import DNS_1123_SUBDOMAIN
 
 from tests.peers.differential.devices import claim
 from tests.unit.controllers.devices.device_world import (

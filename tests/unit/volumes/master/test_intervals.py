@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.volume_settings import parse_interval_min
 from knarr.kits.text.human_time import days_as_hours
 from knarr.kits.text.timestamps import format_time
+from knarr.settings.volume_settings import parse_interval_min
 from knarr.volumes.commands import actions
 from knarr.volumes.conventions.backups import (
     DUE_ANNOTATION,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.host_config import Config
 from knarr.volumes.master.agents import Channel
 from knarr.volumes.master.password import PASSWORD_FILE
 from knarr.volumes.master.rest_server import RestServer

@@ -34,7 +34,7 @@ class Setting(NamedTuple):
     default: Any = None
     check: Callable[[Any], object] | None = None  # Raises Refusal. It is not called for the default.
     choices: tuple[str, ...] = ()
-    maximum: int | None = None  # The number must be between 0 and this.
+    between: tuple[int, int] | None = None  # The lowest and the highest valid number.
     accepts_auto: bool = False  # The number may also be given as AUTO.
     # Separates name and value in a list's item. If it is set, the configuration file may give the list as a mapping.
     separator: str = ""
@@ -55,7 +55,8 @@ def setting(type: ValueType, metavar: str | None, help: str, default: Any = data
 
 
 def settings_of(cls: Any) -> tuple[Setting, ...]:
-    fields = (each for each in dataclasses.fields(cls) if each.metadata)
+    """The settings of a dataclass, beginning with its positional fields."""
+    fields = sorted((each for each in dataclasses.fields(cls) if each.metadata), key=lambda each: each.kw_only is True)
     return tuple(each.metadata[Setting]._replace(key=each.name.replace("_", "-")) for each in fields)
 
 

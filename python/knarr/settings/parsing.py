@@ -6,9 +6,9 @@ import time
 from collections.abc import Iterable
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.k3s_settings import PART_HINTS
-from knarr.cluster.settings.node_settings import duration_seconds, is_quantity
 from knarr.kits.crypto import age_keys
+from knarr.settings.k3s_settings import PART_HINTS
+from knarr.settings.node_settings import duration_seconds, is_quantity
 lazy from knarr.kits.cron import Schedule
 
 DNS_1123_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
@@ -54,19 +54,9 @@ def check_grace_period(seconds: int) -> None:
         )
 
 
-def check_max_pods(count: int) -> None:
-    if not 0 <= count < 1 << 31:
-        raise Refusal(f"--max-pods {count} is not a number of pods", "use one such as 110")
-
-
 def check_max_pids(count: int) -> None:
     if not -1 <= count <= PIDS_MAX:
         raise Refusal(f"--pod-max-pids {count} is out of range", f"use at most {PIDS_MAX}, or -1 for no limit")
-
-
-def check_restart_period(seconds: int) -> None:
-    if not 1 <= seconds <= 300:
-        raise Refusal(f"--max-container-restart-period {seconds} is out of range", "use 1 to 300 seconds")
 
 
 def check_retention(count: int) -> None:

@@ -3,8 +3,8 @@
 from typing import Final
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import parsing
-from knarr.cluster.settings.node_settings import duration_seconds
+from knarr.settings import parsing
+from knarr.settings.node_settings import duration_seconds
 
 BIN_SECONDS_MAX: Final = 3650 * 86400
 INTERVAL_SECONDS_MIN: Final = 300

@@ -1,0 +1,1 @@
+"""The declaration of each setting, and the checks of single values. Start reading at `declarations.py`."""
