@@ -4,13 +4,12 @@ theme:
   name: readthedocs
   highlightjs: false # it would be loaded from another host
   navigation_depth: 2
-plugins: [search, redirects]
-hooks: [tools/site_hooks.py] # the navigation comes from docs/README.md, the redirects from docs/moved.md
+plugins: [search]
+hooks: [tools/site_hooks.py] # the navigation comes from docs/README.md
 markdown_extensions:
   - toc: {permalink: true}
 
 not_in_nav: |
-  /moved.md
   /maintainers/decisions/
   /reference/python/
 

@@ -28,7 +28,7 @@ GENERATORS = {
     "reference": ("tools.gen_reference", "the other pages of docs/reference: kinds, commands and flags"),
     "python": ("tools.gen_python", "the reference of the public Python API, from the docstrings"),
     "results": ("tools.gen_results", "the tables of measured figures, from bench/results.json"),
-    "public": ("tools.gen_public", "the public names, commands, flags and routes that no release has yet"),
+    "public": ("tools.gen_public", "the record of the public names, commands, flags and routes"),
 }
 """Target to the module with `run(check) -> exit code`, and a description of its output."""
 

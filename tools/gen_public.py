@@ -1,18 +1,21 @@
-"""Generates tests/compatibility/interface/unreleased.txt: the part of the public interface that no release has yet.
+"""Generates tests/compatibility/interface.txt, the record of what programs may rely on.
 
-The other files of that directory are the releases. They are never written again.
+Only additions are written. To break something on purpose, remove it from the file, and add a step to the changelog.
 """
+
+import sys
 
 from tools import public_interface
 from tools.committed import ROOT, write_or_compare
 
-DIRECTORY = ROOT / "tests" / "compatibility" / "interface"
-UNRELEASED = DIRECTORY / "unreleased.txt"
+RECORD = ROOT / "tests" / "compatibility" / "interface.txt"
 
 
 def run(check: bool) -> int:
-    """Write the listing, or compare it. Returns the exit code."""
-    releases = (file for file in DIRECTORY.glob("*.txt") if file != UNRELEASED)
-    released = {entry for file in releases for entry in file.read_text(encoding="utf-8").splitlines()}
-    text = "".join(f"{entry}\n" for entry in sorted(public_interface.entries() - released))
-    return write_or_compare(UNRELEASED, text, "public", check)
+    """Write the record, or compare it. Returns the exit code."""
+    offered = public_interface.lines()
+    if lost := public_interface.missing(RECORD.read_text(encoding="utf-8").splitlines(), offered):
+        sys.stderr.writelines(f"programs could no longer use {each}\n" for each in lost)
+        sys.stderr.write(f"hint: keep that, or remove it from {RECORD.name} and add an upgrade step to CHANGELOG.md\n")
+        return 1
+    return write_or_compare(RECORD, "".join(f"{line}\n" for line in offered), "public", check)

@@ -52,7 +52,6 @@ optional, so that `{}` can stand for a missing part."""
 
 from typing import Any, TypedDict
 '''
-ALIASES = "\nResourceResourceClaim = ResourceClaim  # its name in earlier releases\n"
 
 
 def run(check: bool) -> int:
@@ -111,7 +110,7 @@ def stub(table: dict[str, Any]) -> str:
         name = short(types[at])
         names[at] = name if name not in names.values() else group(types[at]) + name
     classes = {names[at]: body(types[at], names) for at in wanted}
-    return HEAD + "".join(f"\nclass {name}(_Typed):\n{text}" for name, text in sorted(classes.items())) + ALIASES
+    return HEAD + "".join(f"\nclass {name}(_Typed):\n{text}" for name, text in sorted(classes.items()))
 
 
 def preference(name: str) -> tuple[bool, str, int, str]:

@@ -1,55 +1,30 @@
-"""Lists what programs may rely on: Python names with their arguments, commands, flags and routes, one entry a line.
+"""Describes what programs may rely on: the Python names of docs/reference/python.md, commands, flags and routes.
 
-It describes the `knarr` that it imports and the checkout that this lies in, and imports nothing else of the
-repository. So another release's interpreter can run it: `RELEASE/.venv/bin/python tools/public_interface.py`.
+A line is `NAME(ARGUMENTS)` for a call, or `SUBJECT: WORDS` for a module's names, a class's attributes, a command's
+flags or a route's methods.
 """
-
-from __future__ import annotations
 
 import dataclasses
 import dis
 import enum
 import importlib
-import importlib.util
 import inspect
 import itertools
 import pkgutil
 import re
-import sys
+from annotationlib import Format
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from pathlib import Path
-from types import ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
-import knarr
+from knarr.cli import verbs
+from knarr.kubectl import commands, session
 
-# Documented modules without `__all__`: all that they define is public, except names with a leading underscore.
-DOCUMENTED = (
-    "knarr.apiserver.http",
-    "knarr.declare.columns",
-    "knarr.declare.defaults",
-    "knarr.declare.kind",
-    "knarr.declare.plugins",
-    "knarr.declare.rules",
-    "knarr.declare.steps",
-    "knarr.load.script",
-    "knarr.testing.plugin",
-)
-# Classes that nothing exports, but that public functions return.
-RETURNED = {
-    "knarr.apiserver.local": ("Local",),
-    "knarr.client.field_diff": ("FieldChange",),
-    "knarr.client.history": ("Change", "Entry", "Gap", "History", "HistoryUnavailable"),
-    "knarr.client.log_search": ("LogLine", "LogNotice", "PartialResult"),
-    "knarr.sdk.forward": ("Forward",),
-    "knarr.sdk.informer": ("Informer", "SyncInformer"),
-    "knarr.sdk.objects": ("Object",),
-    "knarr.sdk.streams": ("Command", "CommandFailed", "Ended", "Listing", "Logs", "Session"),
-    "knarr.sdk.sync": ("SyncClient", "SyncHttp", "SyncSession"),
-}
-ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
+from tools.committed import ROOT
+
+LIST = ROOT / "docs" / "reference" / "python.md"
+LIST_ROW = re.compile(r"^\| \[(?P<module>[\w.]+)\]\(python/(?P<page>\w+)\.md#\w+\) \| (?P<names>.*) \|$", re.MULTILINE)
 SPECIAL_METHODS = (
     "__aenter__",
     "__aiter__",
@@ -62,28 +37,53 @@ SPECIAL_METHODS = (
 )
 
 
-def entries() -> set[str]:
-    """`name PATH`, `call PATH(ARGUMENTS)`, `command WORDS`, `flag WORDS --FLAG` and `route VERB PATH`."""
-    root = Path(knarr.__file__).parents[2]
-    return {*names(), *own_commands(), *kubectl_commands(), *routes(root)}
+class PublicModule(NamedTuple):
+    name: str
+    page: str  # of the reference
+    names: list[str]
 
 
-def missing(promised: Iterable[str], offered: set[str]) -> list[str]:
-    """The promised entries that a program can no longer use."""
-    forms = defaultdict(list)
-    for name, arguments in (_split_call(entry) for entry in offered if entry.startswith("call ")):
-        forms[name].append(arguments)
-
-    def is_kept(entry: str) -> bool:
-        if not entry.startswith("call "):
-            return entry in offered
-        name, arguments = _split_call(entry)
-        return any(accepts(form, arguments) for form in forms[name])
-
-    return [entry for entry in promised if not is_kept(entry)]
+def public_modules() -> list[PublicModule]:
+    rows = LIST_ROW.finditer(LIST.read_text(encoding="utf-8"))
+    return [PublicModule(row["module"], row["page"], re.findall(r"\w+", row["names"])) for row in rows]
 
 
-def accepts(new: list[str], old: list[str]) -> bool:
+def lines() -> list[str]:
+    return sorted({*_python_names(), *_own_commands(), *_kubectl_commands(), *_routes()})
+
+
+def missing(promised: Iterable[str], offered: Iterable[str]) -> list[str]:
+    """The parts of the promised lines that a program can no longer use."""
+    calls, words = _parse(offered)
+    promised_calls, promised_words = _parse(promised)
+    lost = [
+        f"{name}({', '.join(arguments)})"
+        for name, arguments in promised_calls.items()
+        if name not in calls or not _accepts(calls[name], arguments)
+    ]
+    for subject, expected in promised_words.items():
+        lost += [f"{subject}: {word}" for word in sorted(expected - words[subject])] if subject in words else [subject]
+    return lost
+
+
+def _parse(text: Iterable[str]) -> tuple[dict[str, list[str]], dict[str, set[str]]]:
+    """The arguments of each call, and the words of each subject."""
+    calls, words = {}, {}
+    for line in text:
+        if line.endswith(")"):
+            name, _, arguments = line.removesuffix(")").partition("(")
+            calls[name] = arguments.split(", ") if arguments else []
+        else:
+            subject, _, rest = line.partition(":")
+            words[subject] = set(rest.split())
+    return calls, words
+
+
+def _line(subject: str, words: Iterable[str]) -> str:
+    return " ".join((f"{subject}:", *sorted(set(words))))
+
+
+def _accepts(new: list[str], old: list[str]) -> bool:
     """Whether every call that fitted the old arguments fits the new ones, with each value in the same argument."""
 
     def positional(arguments: list[str]) -> list[str]:
@@ -100,49 +100,33 @@ def accepts(new: list[str], old: list[str]) -> bool:
     return positional(new)[: len(before)] == before and named(old) <= named(new) and required(new) <= required(old)
 
 
-def _split_call(entry: str) -> tuple[str, list[str]]:
-    name, _, arguments = entry.removesuffix(")").partition("(")
-    return name, arguments.split(", ") if arguments else []
+def _python_names() -> Iterator[str]:
+    for module in public_modules():
+        yield _line(module.name, module.names)
+        for name in module.names:
+            path, value = f"{module.name}.{name}", getattr(importlib.import_module(module.name), name)
+            if inspect.isclass(value):
+                yield from _describe_class(path, value)
+            elif inspect.isroutine(value):
+                yield _call(path, value)
 
 
-def public_modules() -> Iterator[tuple[ModuleType, list[str]]]:
-    """Each public module and its public names."""
-    top = Path(knarr.__file__).parent
-    for file in sorted(top.rglob("*.py")):
-        parts = file.relative_to(top.parent).with_suffix("").parts
-        name = ".".join(parts).removesuffix(".__init__")
-        exports = re.search(r"^__all__\b", file.read_text(encoding="utf-8"), re.M)
-        if "._" in name or not (exports or name in DOCUMENTED or name in RETURNED):
-            continue
-        module = importlib.import_module(name)
-        yield module, list(getattr(module, "__all__", None) or RETURNED.get(name) or _defined_in(module))
+def _describe_class(path: str, cls: type) -> Iterator[str]:
+    if issubclass(cls, BaseException):
+        # Programs catch errors, so what counts is their base classes and attributes, and not how they are built.
+        attributes = {name for name, member in _members(cls).items() if not _is_method(member)}
+        yield _line(path, attributes | {base.__name__ for base in cls.__mro__[1:-2]})
+        return
+    members = _members(cls)
+    if not getattr(cls, "_is_protocol", False) and not issubclass(cls, dict):
+        yield _call(path, cls)
+    methods = {name for name, member in members.items() if _is_method(member) and name not in SPECIAL_METHODS}
+    yield from (_call(f"{path}.{name}", members[name]) for name in methods)
+    yield _line(path, members.keys() - methods)
 
 
-def _defined_in(module: ModuleType) -> list[str]:
-    members = vars(module).items()
-    return [name for name, value in members if name[0] != "_" and getattr(value, "__module__", "") == module.__name__]
-
-
-def names() -> Iterator[str]:
-    for module, exported in public_modules():
-        for name in exported:
-            yield from _describe(f"{module.__name__}.{name}", getattr(module, name))
-
-
-def _describe(path: str, value: Any) -> Iterator[str]:
-    yield f"name {path}"
-    if inspect.ismodule(value):
-        for name in getattr(value, "__all__", None) or _defined_in(value):
-            yield from _describe(f"{path}.{name}", getattr(value, name))
-    elif inspect.isclass(value) and value.__module__.startswith("knarr"):
-        if not getattr(value, "_is_protocol", False):
-            yield from _call(path, value)
-        for name, member in _members(value).items():
-            yield f"name {path}.{name}"
-            if callable(member) and not inspect.isclass(member) and name not in SPECIAL_METHODS:
-                yield from _call(f"{path}.{name}", member)
-    elif inspect.isroutine(value):
-        yield from _call(path, value)
+def _is_method(member: Any) -> bool:
+    return callable(member) and not inspect.isclass(member)
 
 
 def _members(cls: type) -> dict[str, Any]:
@@ -164,13 +148,8 @@ def _attributes(constructor: Any) -> list[str]:
     return [store.argval for load, store in steps if store.opname == "STORE_ATTR" and "self" in load.argrepr]
 
 
-def _call(path: str, function: Any) -> Iterator[str]:
-    """The form of a call."""
-    try:
-        arguments = _arguments(function)
-    except ValueError:  # an exception class without a constructor of its own
-        return
-    yield f"call {path}({', '.join(arguments)})"
+def _call(path: str, function: Any) -> str:
+    return f"{path}({', '.join(_arguments(function))})"
 
 
 def _arguments(function: Any) -> list[str]:
@@ -178,7 +157,7 @@ def _arguments(function: Any) -> list[str]:
     arguments: list[str] = []
     if isinstance(function, enum.EnumType):  # `inspect` shows only one of the ways to call it.
         function = enum.EnumType.__call__.__get__(function)
-    for parameter in inspect.signature(function).parameters.values():
+    for parameter in inspect.signature(function, annotation_format=Format.STRING).parameters.values():
         if parameter.kind is parameter.VAR_POSITIONAL:
             arguments.append("*args")
         elif parameter.kind is parameter.VAR_KEYWORD:
@@ -192,17 +171,14 @@ def _arguments(function: Any) -> list[str]:
     return arguments
 
 
-def own_commands() -> Iterator[str]:
-    verbs = importlib.import_module("knarr.cli.verbs")
-    for module in pkgutil.iter_modules(verbs.__path__):
-        yield from _click_command(module.name, importlib.import_module(f"{verbs.__name__}.{module.name}").command)
+def _own_commands() -> Iterator[str]:
+    for name in verbs.verb_names():
+        yield from _click_command(f"knarr {name}", importlib.import_module(f"{verbs.__name__}.{name}").command)
 
 
 def _click_command(words: str, command: click.Command) -> Iterator[str]:
-    yield f"command {words}"
-    for option in command.params:
-        if isinstance(option, click.Option):
-            yield from (f"flag {words} {flag}" for flag in (*option.opts, *option.secondary_opts))
+    options = (each for each in command.params if isinstance(each, click.Option))
+    yield _line(words, (flag for option in options for flag in (*option.opts, *option.secondary_opts)))
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
@@ -210,34 +186,27 @@ def _click_command(words: str, command: click.Command) -> Iterator[str]:
                 yield from _click_command(f"{words} {name}", subcommand)
 
 
-def kubectl_commands() -> Iterator[str]:
-    if importlib.util.find_spec("knarr.kubectl") is None:  # the first release has none
-        return
-    yield from _kubectl_flags("*", importlib.import_module("knarr.kubectl.session").GLOBAL)
-    commands = importlib.import_module("knarr.kubectl.commands")
+def _kubectl_commands() -> Iterator[str]:
+    yield _line("knarr *", _kubectl_flags(session.GLOBAL))
     for module in pkgutil.walk_packages(commands.__path__, f"{commands.__name__}."):
         command = importlib.import_module(module.name).COMMAND
         *above, name = (part.strip("_").replace("_", "-") for part in module.name.split(".")[3:])
-        yield from (f"command {' '.join((*above, word))}" for word in (name, *command.aliases))
-        yield from _kubectl_flags(" ".join((*above, name)), command.flags)
+        yield _line(" ".join(("knarr", *above, name)), _kubectl_flags(command.flags))
+        yield from (_line(" ".join(("knarr", *above, alias)), ()) for alias in command.aliases)
 
 
-def _kubectl_flags(words: str, flags: Iterable[Any]) -> Iterator[str]:
+def _kubectl_flags(flags: Iterable[Any]) -> Iterator[str]:
     for flag in flags:
-        yield f"flag {words} --{flag.name}"
+        yield f"--{flag.name}"
         if flag.short:
-            yield f"flag {words} -{flag.short}"
+            yield f"-{flag.short}"
 
 
-def routes(root: Path) -> Iterator[str]:
-    """Read from the page of endpoints, which is generated from the sources that serve them."""
-    [page] = (root / "docs").rglob("endpoints.md")
-    for path, column in re.findall(r"^\| `(/[^`]*)` \| ([^|]+) \|", page.read_text(encoding="utf-8"), re.M):
-        verbs = ALL_VERBS if column == "all" else column.split(", ")
-        if not all(verb in ALL_VERBS or verb.isupper() for verb in verbs):  # the node's table names no verbs
-            verbs, path = ["node"], path.replace("[/{uid}]", "")
-        yield from (f"route {verb} {re.sub(r'{[^}]*}', '{}', path)}" for verb in verbs)
-
-
-if __name__ == "__main__":
-    sys.stdout.writelines(f"{entry}\n" for entry in sorted(entries()))
+def _routes() -> Iterator[str]:
+    """Read from the page of endpoints. Tests compare the resources, which are left out here, with Kubernetes' own."""
+    page = (ROOT / "docs" / "reference" / "endpoints.md").read_text(encoding="utf-8")
+    methods = defaultdict(list)
+    for path, column in re.findall(r"^\| `(/(?!apis?/)[^`]*)` \| ([^|]+) \|", page, re.MULTILINE):
+        # The node's table names no methods.
+        methods[re.sub(r"{[^}]*}", "{}", path)] += column.split(", ") if column.isupper() else ["node"]
+    return (_line(path, each) for path, each in methods.items())

@@ -12,7 +12,6 @@ DOCS = ROOT / "docs"
 CHANGELOG = "CHANGELOG.md"
 RELATIVE_LINK = re.compile(r"\[(?P<text>[^\]]*)\]\((?P<path>[\w./-]+)(?P<anchor>#[\w-]+)?\)")
 TABLE_ROW = re.compile(r"^\|.*", re.MULTILINE)
-MOVED_PAGE = re.compile(r"^\| `docs/(?P<old>\S+)` \| \[[^\]]*\]\((?P<new>\S+)\)", re.MULTILINE)
 CODE_SPAN = re.compile(r"`[^`]+`")
 
 
@@ -40,11 +39,6 @@ def navigation() -> list[object]:
     return [{"Index": "README.md"}, {"Changelog": CHANGELOG}, *({title: each} for title, each in sections.items())]
 
 
-def redirects() -> dict[str, str]:
-    """The new place of each page that has moved, by its old path."""
-    return {row["old"]: row["new"] for row in MOVED_PAGE.finditer((DOCS / "moved.md").read_text())}
-
-
 def link_on_site(link: re.Match[str], directory: Path) -> str:
     """The site has no source files and no listings of directories, so a link to one becomes its path."""
     target = (directory / link["path"]).resolve()
@@ -63,7 +57,6 @@ def unescape_pipes(row: re.Match[str]) -> str:
 
 def on_config(config: MkDocsConfig) -> None:
     config.nav = navigation()
-    config.plugins["redirects"].config["redirect_maps"] = redirects()
     config.mdx_configs["toc"]["slugify"] = github_anchor
 
 

@@ -1,17 +1,15 @@
-"""Every error response of the API: code, reason, message and details, with Kubernetes' texts.
+"""The error responses of the API: code, reason, message and details, with Kubernetes' texts.
 
 There is one class per Status reason. Python routes raise them; the Rust core has the same messages in `status.rs`.
 `StatusError.status()` is the response body. The messages are those of `k8s.io/apimachinery/pkg/api/errors`.
 `OpenError` is not an API response: it means that a server cannot start.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any, ClassVar
 
 from knarr.kits.objects import Object
 from knarr.kits.text.gofmt import quoted
-
-__all__ = ["REASONS", "OpenError", "StatusError", "cause"]
 
 
 def cause(reason: str, field: str, message: str) -> Object:
@@ -99,10 +97,6 @@ class StatusError(Exception):
         return BadRequest(message)
 
     @staticmethod
-    def unauthorized(message: str = "") -> Unauthorized:
-        return Unauthorized(message or "not authorized")
-
-    @staticmethod
     def forbidden(group: str, resource: str, name: str, why: str) -> Forbidden:
         what = qualified(group, resource)
         if not resource and not group:
@@ -120,19 +114,9 @@ class StatusError(Exception):
         )
 
     @staticmethod
-    def already_exists(group: str, resource: str, name: str) -> AlreadyExists:
-        return AlreadyExists(
-            f"{qualified(group, resource)} {quoted(name)} already exists", _status_details(group, resource, name)
-        )
-
-    @staticmethod
     def conflict(group: str, resource: str, name: str, why: str) -> Conflict:
         message = f"Operation cannot be fulfilled on {qualified(group, resource)} {quoted(name)}: {why}"
         return Conflict(message, _status_details(group, resource, name))
-
-    @staticmethod
-    def apply_conflict(message: str, causes: Iterable[Object]) -> Conflict:
-        return Conflict(message, {"causes": list(causes)})
 
     @staticmethod
     def invalid(group: str, kind: str, name: str, causes: Sequence[Object]) -> Invalid:
@@ -152,15 +136,6 @@ class StatusError(Exception):
     def expired(message: str) -> Expired:
         """A resourceVersion, or a continue token, that is too old."""
         return Expired(message)
-
-    @staticmethod
-    def method_not_allowed(group: str, resource: str, action: str) -> MethodNotAllowed:
-        message = f"{action} is not supported on resources of kind {quoted(qualified(group, resource))}"
-        return MethodNotAllowed(message, _status_details(group, resource, ""))
-
-    @staticmethod
-    def not_acceptable(accepted: Sequence[str]) -> NotAcceptable:
-        return NotAcceptable(f"only the following media types are accepted: {', '.join(accepted)}")
 
     @staticmethod
     def unsupported_media_type(
@@ -185,25 +160,12 @@ class StatusError(Exception):
         return InternalError(f"Internal error occurred: {why}", {"causes": [{"message": why}]})
 
     @staticmethod
-    def server_timeout(group: str, resource: str, operation: str, retry_after: int = 0) -> ServerTimeout:
-        what = qualified(group, resource)
-        message = f"The {operation} operation against {what} could not be completed at this time, please try again."
-        return ServerTimeout(
-            message, _status_details(group, resource, "") | ({"retryAfterSeconds": retry_after} if retry_after else {})
-        )
-
-    @staticmethod
     def timeout(why: str, retry_after: int = 0) -> Timeout:
         return Timeout(f"Timeout: {why}", {"retryAfterSeconds": retry_after} if retry_after else None)
 
     @staticmethod
     def unavailable(message: str) -> ServiceUnavailable:
         return ServiceUnavailable(message)
-
-    @staticmethod
-    def patch_refused() -> Invalid:
-        """Build the error for a patch that cannot be applied. As in Kubernetes, the message gives no details."""
-        return Invalid("the server rejected our request due to an error in our request", {})
 
 
 def _status_details(group: str, kind: str, name: str) -> Object:
@@ -322,6 +284,3 @@ class Timeout(StatusError):
     """The request took too long; it may have been carried out."""
 
     code, reason = 504, "Timeout"
-
-
-REASONS: tuple[str, ...] = tuple(StatusError.by_reason)

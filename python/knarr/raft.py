@@ -23,8 +23,6 @@ from typing import Any, Self
 from knarr import _core
 from knarr._arguments import check_mapping, check_number, warn_caller, wrong_shape
 
-__all__ = ["Change", "Conflict", "Member", "NoLeader", "OutcomeUnknown", "TlsFiles", "TooOld", "restore"]
-
 Path = str | PathLike[str]
 WATCH_SECONDS = 3600.0
 

@@ -3629,5 +3629,3 @@ class WorkloadPodGroupSchedulingPolicy(_Typed):
 
 class WorkloadPodGroupSingleDisruptionMode(_Typed):
     pass
-
-ResourceResourceClaim = ResourceClaim  # its name in earlier releases

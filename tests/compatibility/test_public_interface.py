@@ -1,38 +1,48 @@
-"""Goal: no public name, argument, command, flag or route disappears. Method: every entry of the listings in interface/
-must still be offered."""
+"""Goal: no public name, argument, command, flag or route disappears, and the manual shows only public names.
+
+Method: the code must still offer every line of interface.txt.
+"""
+
+import re
 
 import pytest
 
-from tools.gen_public import DIRECTORY
-from tools.public_interface import entries, missing
+from tests.support.doc_examples import users_pages
+from tools.committed import ROOT
+from tools.gen_public import RECORD
+from tools.public_interface import lines, missing, public_modules
+
+WHOLE_MODULES = ("knarr.types", "knarr.containerd.api")
 
 
-@pytest.fixture(scope="module")
-def offered():
-    return entries()
+def test_everything_recorded_is_still_offered():
+    assert missing(RECORD.read_text().splitlines(), lines()) == []
 
 
-@pytest.mark.parametrize("listing", sorted(file.stem for file in DIRECTORY.iterdir()))
-def test_everything_listed_is_still_offered(listing, offered):
-    assert missing((DIRECTORY / f"{listing}.txt").read_text().splitlines(), offered) == []
+def test_the_manual_shows_only_public_names():
+    public = {module.name for module in public_modules()}
+    public |= {f"{module.name}.{name}" for module in public_modules() for name in module.names}
+    shown = set()
+    for page in (ROOT / "README.md", *users_pages(), *(ROOT / "deploy" / "examples").rglob("*.py")):
+        text = page.read_text()
+        for module, names in re.findall(r"from (knarr[\w.]*) import ([\w, ]+)", text):
+            shown |= {f"{module}.{name}" for name in names.split(", ")}
+        shown |= set(re.findall(r"`(knarr(?:\.[a-z_]+)*\.[A-Z]\w+)", text))
+    assert {"knarr.Client", "knarr.undo.UndoFailed"} <= shown
+    assert {name for name in shown - public if not name.startswith(WHOLE_MODULES)} == set()
 
 
 @pytest.mark.parametrize(
-    "entry",
+    ("promised", "lost"),
     [
-        "name knarr.Client.apply",
-        "name knarr.apiserver.ApiServer.store",
-        "command snapshot save",
-        "command rollout status",
-        "flag up --data-dir",
-        "flag get -o",
-        "route GET /livez",
-        "route watch /api/v1/namespaces/{}/pods[/{}]",
+        ("knarr up: --port", []),
+        ("knarr up: --port --gone", ["knarr up: --gone"]),
+        ("knarr gone:", ["knarr gone"]),
+        ("knarr.gone()", ["knarr.gone()"]),
     ],
 )
-def test_a_removed_entry_is_reported(entry, offered):
-    listed = {line for file in DIRECTORY.iterdir() for line in file.read_text().splitlines()}
-    assert missing(listed, offered - {entry}) == [entry]
+def test_a_removal_is_reported(promised, lost):
+    assert missing([promised], ["knarr up: --data-dir --port", "knarr.run()"]) == lost
 
 
 @pytest.mark.parametrize(
@@ -50,4 +60,4 @@ def test_a_removed_entry_is_reported(entry, offered):
     ],
 )
 def test_changed_arguments_are_reported_if_a_call_would_break(new, kept):
-    assert (missing(["call f(a, b=, *, c=)"], {f"call f({new})"}) == []) is kept
+    assert (missing(["f(a, b=, *, c=)"], [f"f({new})"]) == []) is kept

@@ -5,14 +5,14 @@ import subprocess
 
 from bench.harness.results import RELEASES
 from tools.committed import ROOT
-from tools.gen_public import DIRECTORY
 
 PAGE = "docs/reference/compatibility.md"
 COMMITS = dict(re.findall(r"^\| ([\d.]+) \| `(\w+)`", (ROOT / PAGE).read_text(), re.MULTILINE))
 
 
-def test_the_manual_the_listings_and_the_benchmarks_know_the_same_releases():
-    assert set(COMMITS) == set(RELEASES) == {file.stem for file in DIRECTORY.iterdir()} - {"unreleased"}
+def test_the_manual_the_old_stores_and_the_benchmarks_know_the_same_releases():
+    stores = {file.name.removesuffix(".tar.xz") for file in ROOT.glob("tests/compatibility/old_stores/?.?.tar.xz")}
+    assert set(COMMITS) == set(RELEASES) == stores
 
 
 def test_only_one_page_names_the_commits_of_releases():

@@ -14,7 +14,6 @@ from knarr.kubectl.main import command_names
 
 from tests.support.doc_examples import SECTIONS
 from tools.__main__ import GENERATORS
-from tools.site_hooks import redirects
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = sorted(path.relative_to(ROOT).as_posix() for path in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
@@ -24,12 +23,6 @@ LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 TREE_PATH = re.compile(r"`((?:bench|deploy|docs|proto|python|rust|tests|tools)/[\w./-]*[\w/])`")
 DECISIONS = ROOT / "docs" / "maintainers" / "decisions"
 REFERENCE = ROOT / "docs" / "reference"
-MOVED = redirects()
-# Messages of releases name these pages.
-NAMED_BY_RELEASES = (
-    *("admission", "cluster", "compose", "csi", "encryption", "envtest", "etcd", "images", "ingress"),
-    *("install", "keys", "limits", "load", "networking", "operations", "recovery", "runtimes", "scheduling"),
-)
 
 
 def anchors(text: str) -> set[str]:
@@ -51,7 +44,7 @@ def test_links_lead_somewhere(document: str) -> None:
             assert anchor in anchors(there.read_text()), f"{document} links to {target}"
 
 
-@pytest.mark.parametrize("document", [each for each in DOCUMENTS if each != "docs/moved.md"])
+@pytest.mark.parametrize("document", DOCUMENTS)
 def test_paths_that_are_named_exist(document: str) -> None:
     named = TREE_PATH.findall((ROOT / document).read_text())
     missing = [path for path in named if not (ROOT / path).exists()]
@@ -87,18 +80,11 @@ def test_every_page_is_in_its_index(directory: str, others: list[str]) -> None:
 
 def test_pages_that_the_code_names_exist() -> None:
     """Hints and comments send their readers to the manual."""
-    excluded = (":!proto", ":!*.json", ":!docs/moved.md")
+    excluded = (":!proto", ":!*.json")
     search = ["git", "grep", "-IoE", r"(^|[ (`\"])docs/[a-z0-9/-]+\.md", "--", *excluded]
     matches = subprocess.run(search, cwd=ROOT, check=True, capture_output=True, text=True).stdout.splitlines()
     pages = {match[match.rindex("docs/") :] for match in matches}
     assert pages - {"docs/hosts.md"} <= set(DOCUMENTS)  # that page is containerd's
-
-
-def test_pages_that_released_messages_name_lead_to_their_new_place() -> None:
-    """A redirect would overwrite a page that has its old path."""
-    assert {page.name for page in (ROOT / "docs").glob("*.md")} == {"README.md", "moved.md"}
-    assert [name for name in NAMED_BY_RELEASES if f"{name}.md" not in MOVED] == []
-    assert [old for old in MOVED if (ROOT / "docs" / old).exists()] == []
 
 
 def test_the_reference_names_every_command_and_flag() -> None:

@@ -25,7 +25,6 @@ FOUND_BY_NAME = (
 )
 # users import these; pytest finds its plugin through pyproject.toml
 PUBLIC = {
-    "knarr.cluster.process",
     "knarr.cluster.ingress.acme_client",  # started with `python -m`
     "knarr.cluster.notifications",  # started with `python -m`
     "knarr.cluster.status",  # started with `python -m`

@@ -28,7 +28,6 @@ USED_IMPLICITLY = {
     "format_epilog",  # called by click
     "readinto",  # called by io
     "StoreReadError",  # registered by its base class
-    "Within",  # an alias for programs of earlier releases
 }
 
 
@@ -47,7 +46,7 @@ def python_definitions(body, top_level=True):
 def unused_names(files):
     occurrences, definitions = Counter(), Counter()
     for path, text in files:
-        if path.endswith((".py", ".rs", ".sh", ".toml")) or path.startswith("tests/compatibility/interface/"):
+        if path.endswith((".py", ".rs", ".sh", ".toml")) or path == "tests/compatibility/interface.txt":
             code = COMMENT.sub("", text)
             occurrences.update(WORD.findall(code))
             if GENERATED.search(text[:400]):

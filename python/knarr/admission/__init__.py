@@ -12,8 +12,6 @@ from typing import Any
 
 from knarr.declare import Plugin
 
-__all__ = ["all_plugins"]
-
 #: The plugins that always run, because they are built into the server.
 BUILT_IN = (
     "CertificateApproval",

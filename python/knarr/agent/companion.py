@@ -13,7 +13,7 @@ from .server.handlers import Handlers
 
 @dataclass(frozen=True)
 class Companion:
-    """The argument of each task in `run(companions=...)`. Its fields are part of the public interface."""
+    """The argument of each task in `run(companions=...)`."""
 
     client: Client
     config: AgentConfig

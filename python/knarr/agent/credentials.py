@@ -41,8 +41,6 @@ class Credentials:
                 raise AgentError(f"could not renew the tokens of the pods {names}", "see their events")
             await asyncio.sleep(POLL_SECONDS)
 
-    tokens_written = wait_for_renewed_tokens  # Companions written for 0.3 use this name.
-
     def _has_stale_token(self, worker: PodWorker, key_id: str) -> bool:
         return worker.is_running() and any(
             not worker.has_refreshed(volume)

@@ -14,8 +14,6 @@ from knarr.admission import all_plugins
 from knarr.api._names import complete_kind
 from knarr.declare import Kind
 
-__all__ = ["all_kinds", "declared", "documents"]
-
 
 def _walk_modules(package: str) -> Iterator[str]:
     module = importlib.import_module(package)

@@ -40,9 +40,8 @@ class Request:
     body: bytes
     query_pairs: Sequence[tuple[str, str]] = ()
 
-    def object(self, api_version: str, kind: str, *older: str) -> Object:
-        """The body as an object of this kind. older: other apiVersions to accept. Raises StatusError (400, 415) for
-        anything else."""
+    def object(self, api_version: str, kind: str) -> Object:
+        """The body as an object of this kind. Raises StatusError (400, 415) for anything else."""
         content_type = self.headers.get("content-type", JSON).split(";")[0].strip()
         try:
             if content_type == PROTOBUF:
@@ -61,7 +60,7 @@ class Request:
             if not isinstance(value.get(name), str | None):
                 raise StatusError.bad_request(f"{name} must be a string")
         version, found = value.get("apiVersion") or api_version, value.get("kind") or kind
-        if found != kind or version not in (api_version, *older):
+        if found != kind or version != api_version:
             short = str(version).rpartition("/")[2]
             raise StatusError.bad_request(
                 f'{found} in version "{short}" cannot be handled as a {kind}: no kind "{found}" is registered for '

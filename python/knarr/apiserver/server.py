@@ -24,9 +24,8 @@ from knarr.apiserver.options import NODE_PORTS, Options
 from knarr.apiserver.quota import SharedQuota
 from knarr.apiserver.registry import Registry
 from knarr.apiserver.service_ranges import OverlapCheck
-from knarr.apiserver.shares import RouteCpuLimiter, ThreadShares
+from knarr.apiserver.shares import RouteCpuLimiter
 from knarr.apiserver.upgrade import RESERVED_NAMES_LEVEL
-from knarr.apiserver.usage import UsageCache
 from knarr.errors import OpenError, StatusError
 from knarr.files.encryption_file import KeyFile
 from knarr.files.scheduler_file import create_with_config
@@ -35,7 +34,6 @@ from knarr.kits.api_level import KUBERNETES
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.objects import Object
 from knarr.kits.system.presence import exists
-from knarr.logs.settings import LogSettings
 lazy from knarr.apiserver.audit.backend import Backend
 lazy from knarr.apiserver.streams import StreamRunner
 lazy from knarr.declare import Kind
@@ -49,7 +47,7 @@ ISSUER = "https://kubernetes.default.svc.cluster.local"
 
 
 class _ContextAttribute[T]:
-    """A public attribute of the server that is stored in its `RouteContext`, so that routes see assignments to it."""
+    """An attribute of the server that is stored in its `RouteContext`, so that routes see assignments to it."""
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
@@ -71,19 +69,10 @@ class ApiServer:
     options: the directories and the cluster's settings. Without them, hosts cannot join.
     """
 
-    check_types = staticmethod(_core.check_types)
-    store_dir = _ContextAttribute[str | None]()
     pki_dir = _ContextAttribute[str | None]()
     address = _ContextAttribute[str]()
     port = _ContextAttribute[int]()
     settings = _ContextAttribute[Mapping[str, Any]]()
-    shares = _ContextAttribute[Mapping[str, Any]]()
-    logs = _ContextAttribute[LogSettings]()
-    security = _ContextAttribute[Mapping[str, Any]]()
-    security_fingerprints = _ContextAttribute[Mapping[str, str]]()
-    controllers_in_process = _ContextAttribute[bool]()
-    host_metrics = _ContextAttribute[Callable[[], str]]()
-    usage = _ContextAttribute[UsageCache]()
     encryption = _ContextAttribute[EncryptionManager | None]()
     scheduler = _ContextAttribute[_core.Scheduler | None]()
     audit_backends = _ContextAttribute[list["Backend"]]()
@@ -124,7 +113,6 @@ class ApiServer:
         self._context = RouteContext(
             store, registry, self.aggregator, self.quota, encryption, history, options, version
         )
-        self.thread_shares = ThreadShares()
         self._cpu_limiter = RouteCpuLimiter()
         self._health = HealthChecks(self.gateway)
         self._streams_lock = threading.Lock()
@@ -220,7 +208,7 @@ class ApiServer:
             authn["older_issuers"] = options.issuers[1:]
         server = cls(
             store,
-            cast("list[Kind]", kinds),  # The registry also takes kinds as documents, which are not public.
+            cast("list[Kind]", kinds),  # The registry also takes kinds as documents.
             authn,
             admission=admission,
             cold=routes.all_routes(),
@@ -316,10 +304,6 @@ class ApiServer:
         """Advance the clock of everything in this process, and do what is due by then. For tests."""
         _core.advance(self.machinery, seconds)
 
-    def publish(self) -> None:
-        """Update the metrics that the gateway does not count itself, as each request for /metrics does."""
-        self._context.refresh_metrics()
-
     def set_documents(self, ca: bytes) -> None:
         """Publish the static documents: the version, the CA, and the public keys of tokens."""
         keys = self.gateway.jwks()
@@ -343,18 +327,10 @@ class ApiServer:
         group, version and plural is replaced, and its watches end. Raises ValueError; then none is added."""
         self._registry.add_kinds(*kinds)
 
-    def restrict_kind(self, group: str, plural: str, verbs: Iterable[str]) -> None:
-        """Show only these verbs of a kind in discovery."""
-        self._registry.restrict_kind(group, plural, verbs)
-
     def remove_kind(self, group: str, version: str, plural: str) -> None:
         """Stop serving a kind: its watches end, and it disappears from discovery and OpenAPI. Its stored objects
         remain. Raises KeyError if it is not served."""
         self._registry.remove_kind(group, version, plural)
-
-    def add_kind(self, kind: Kind) -> None:
-        """Start to serve one kind; see `add_kinds`."""
-        self.add_kinds(kind)
 
     def add_route(self, route: Route) -> None:
         """Add a cold route. It replaces one with the same method and pattern."""
@@ -402,26 +378,6 @@ class ApiServer:
         body = _core.ResponseStream()
         streams.start(user, response, body)
         return body
-
-    def authenticate(self, token: str, audiences: list[str]) -> tuple[User | None, list[str], str]:
-        """Check a ServiceAccount token. Returns (user, matching audiences, "") or (None, [], error)."""
-        reviewed = self.gateway.review_token(token, audiences)
-        return (None, [], "invalid bearer token") if reviewed is None else (_convert_user(reviewed[0]), reviewed[1], "")
-
-    def authorize(self, user: User, attributes: Mapping[str, Any]) -> tuple[bool, str]:
-        """Returns (allowed, reason). attributes: verb, and either path or group, resource, subresource, namespace and
-        name."""
-        return self.gateway.authorize(user, dict(attributes))
-
-    def rules_for(self, user: User, namespace: str) -> tuple[list[Object], list[Object], bool]:
-        """What RBAC grants a user in a namespace: (rules on resources, rules on paths, whether they are incomplete)."""
-        rules: list[Object] = self.gateway.rules_for(user, namespace)
-        paths = [rule for rule in rules if "nonResourceURLs" in rule]
-        return [rule for rule in rules if "nonResourceURLs" not in rule], paths, False
-
-    def sign_token(self, claims: Object) -> str:
-        """A ServiceAccount token with these claims."""
-        return self.gateway.sign_token(json.dumps(claims, separators=(",", ":")).encode())
 
 
 def _ranges(service_cidr: str, pod_ranges: tuple[str, int] | None, node_ports: tuple[int, int]) -> Object:

@@ -1,17 +1,13 @@
 """Limits each user's share of the routes that Python handles."""
 
-import threading
 import time
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
 from knarr.apiserver.http import User
-from knarr.errors import StatusError
 from knarr.kits.cpu_share import CpuShare
 
-THREADS_PER_USER: Final = 4
 CORES_PER_USER: Final = 0.1
 _UNLIMITED_GROUPS: Final = frozenset({"system:masters", "system:nodes", "system:serviceaccounts:kube-system"})
 _UNLIMITED_USERS: Final = ("system:kube-controller-manager", "system:kube-scheduler")
@@ -40,25 +36,3 @@ class RouteCpuLimiter:
             time.sleep(delay)
         with self._share.charging(holder):
             yield
-
-
-class ThreadShares:
-    """Limits each user's concurrent handlers. Kept for custom routes that predate the gateway's own limit."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._taken: Counter[str] = Counter()
-
-    @contextmanager
-    def take(self, user: str) -> Iterator[None]:
-        """Hold one of the user's threads. Raises StatusError (429) if all are in use."""
-        holder = share_holder(user)
-        with self._lock:
-            if self._taken[holder] >= THREADS_PER_USER:
-                raise StatusError.too_many_requests("the limit of expensive requests for one user is reached", 1)
-            self._taken[holder] += 1
-        try:
-            yield
-        finally:
-            with self._lock:
-                self._taken -= {holder: 1}

@@ -10,7 +10,8 @@ Knows images, containers and their processes, and all calls of containerd's serv
 registries. Start reading at `client.py`. `api` is generated: the messages, and a class for each service.
 """
 
-from .archive import full_name
+from knarr.kits.text.image_references import full_name
+
 from .client import Client
 from .connection import SOCKET
 from .containers import Container, Process

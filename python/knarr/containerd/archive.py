@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 lazy import tarfile
 
-from knarr.kits.text.image_references import full_name as full_name
+from knarr.kits.text.image_references import full_name
 
 from .errors import ArchiveError
 

@@ -21,9 +21,11 @@ from typing import Any
 
 from google.protobuf import field_mask_pb2
 
+from knarr.kits.text.image_references import full_name
+
 from . import layout
 from .api import content_pb2, descriptor_pb2, images_pb2
-from .archive import INDEXES, Archive, ArchivedImage, Descriptor, digest_of, full_name, host_architectures, read
+from .archive import INDEXES, Archive, ArchivedImage, Descriptor, digest_of, host_architectures, read
 from .connection import Connection
 from .errors import AlreadyExists, Error, NotFound
 

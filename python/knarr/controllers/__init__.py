@@ -17,8 +17,6 @@ for _file in Path(__file__).parent.glob("[a-z]*/[a-z]*.py"):
         raise ValueError(f"both {_PACKAGES[_file.stem]}/ and {_file.parent.name}/ have a controller {_file.name}")
 NAMES = tuple(sorted(_PACKAGES))
 
-__all__ = ["NAMES", "load"]
-
 
 def load(chosen: Iterable[str | Controller] | None = None) -> list[Controller]:
     """Load the declarations of the chosen controllers, or of all built-in controllers if `chosen` is None.

@@ -124,11 +124,6 @@ def forbidden_pointer(detail: str) -> Node:
     return when(is_set(pointer=True), fail("forbidden", detail))
 
 
-def found_in(place: str, key: str, *, invalid: str | None = None) -> Node:
-    """Require that the string equals the `key` field of an item in the list at `place`."""
-    return node("rule", "reference", list=place, key=key, invalid=invalid)
-
-
 def quantity(*, positive: bool = False, integer: bool = False) -> Node:
     """Require a non-negative quantity. `positive` also rejects zero, and `integer` rejects fractions."""
     return node("rule", "quantity", positive=positive, integer=integer)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from knarr.client.discovery import ServedResource, discover, find_by_name, stale_message
-from knarr.client.errors import ApiError, error_from_status
+from knarr.client.errors import error_from_status
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.impersonation import with_impersonation
 from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect, renewable_files
@@ -344,6 +344,3 @@ def joined(pairs: Mapping[str, str] | Iterable[tuple[str, str]]) -> str:
     """Format pairs as `a=b,c=d`."""
     items = pairs.items() if isinstance(pairs, Mapping) else pairs
     return ",".join(f"{key}={value}" for key, value in items)
-
-
-__all__ = ["GLOBAL", "JSON", "TABLE", "ApiError", "Object", "Place", "Session", "joined"]

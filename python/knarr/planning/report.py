@@ -3,7 +3,6 @@
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Final, Literal
 
-from knarr.planning.harm_types import Impact as Impact
 from knarr.planning.harm_types import check_acceptable
 from knarr.planning.report_records import Harm as Harm
 from knarr.planning.report_records import ObjectChange as ObjectChange

@@ -18,7 +18,6 @@ _POLL_SECONDS: Final = 0.05
 _PREFIXED_CLASSES: Final = {
     "AutoscalingHorizontalPodAutoscaler": "autoscaling/v1/HorizontalPodAutoscaler",
     "EventsEvent": "events.k8s.io/v1/Event",
-    "ResourceResourceClaim": "ResourceClaim",  # the kind's name in earlier releases
 }
 
 

@@ -435,5 +435,3 @@ class SyncClient:
 for _name, _member in vars(SyncClient).items():  # for help()
     if not _name.startswith("_") and not _member.__doc__:
         _member.__doc__ = getattr(AsyncClient, _name).__doc__
-
-Within = SyncContext  # The name in releases 0.2 and 0.3.

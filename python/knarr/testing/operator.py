@@ -22,8 +22,6 @@ from knarr.operators.running import Operator
 from knarr.operators.settling import settle
 from knarr.sdk.sync import SyncClient
 
-__all__ = ["OperatorError", "RunningOperator"]
-
 _POLL_SECONDS: Final = 0.005
 _SETTLE_SECONDS_MAX: Final = 5.0  # The wait is limited, because some operators never become idle.
 # The limit is generous, because detecting an endless loop of status writes takes 10 s even on an idle machine.

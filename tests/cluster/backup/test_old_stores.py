@@ -24,9 +24,9 @@ from tests.support import raft_port
 from tests.support.clusters import KNARR, ROOT, Cluster, eventually, free_port, run
 from tests.support.etcds import Etcd, etcd
 
-RELEASES = sorted(each.stem for each in ROOT.glob("tests/compatibility/interface/[0-9]*.txt"))
 TABLE = (ROOT / "docs/reference/compatibility.md").read_text()
 LEVELS = {release: int(level) for release, level in re.findall(r"^\| ([\d.]+) \| `\w+` \| (\d+)", TABLE, re.MULTILINE)}
+RELEASES = list(LEVELS)
 PUTS_MAX = 128  # in one transaction of etcd
 KINDS_MIN = 17  # of 0.1; shows that the comparison is not empty
 

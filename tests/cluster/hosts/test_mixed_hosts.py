@@ -45,7 +45,7 @@ def test_an_image_is_shared_between_the_runtimes(one: str, other: str, tmp_path:
             first.ok("apply", "-f", "-", stdin=POD)
             first.ok("wait", "--for=condition=Ready", "pod/there", "--timeout=120s")
             assert eventually(lambda: first.kubectl("logs", "there").out) == "here\n"
-            done = first.knarr("image", "rm", "knarr.dev/busybox:1", "web:1", "web:latest")
+            done = first.knarr("image", "remove", "knarr.dev/busybox:1", "web:1", "web:latest")
             assert done.code == 0, done.err
         finally:
             for made in (second, first):

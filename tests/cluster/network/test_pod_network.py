@@ -190,12 +190,12 @@ def test_images_are_on_the_nodes_asked_for_until_they_are_removed(
     assert load(b"one", "--node", "far").endswith(f"{name} is on its nodes\n")
     assert "next" not in nodes_with(name)
     assert load(b"two").endswith(f"{name} is on all nodes\n")
-    listed = network.cluster.knarr("image", "ls").out.splitlines()
+    listed = network.cluster.knarr("image", "list").out.splitlines()
     assert sorted(line.split()[0] for line in listed) == ["IMAGE", name, "knarr.dev/busybox:1"]
     assert all(line.endswith("3/3") for line in listed[1:])
-    assert network.cluster.knarr("image", "rm", "web:1").code == 0
+    assert network.cluster.knarr("image", "remove", "web:1").code == 0
     eventually(lambda: nodes_with(name) == set())
-    done = network.cluster.knarr("image", "rm", "web:1")
+    done = network.cluster.knarr("image", "remove", "web:1")
     assert (done.code, done.err.splitlines()[0]) == (1, "error: image web:1 was not loaded")
 
 

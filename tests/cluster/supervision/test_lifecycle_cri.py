@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from knarr.agent.daemons.containerd import import_images
-from knarr.cluster.process import Process
+from knarr.kits.system.process import Process
 
 from tests.cluster.supervision.test_lifecycle_hosts import PODS
 from tests.support.clusters import Done, eventually, logs, run

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from knarr.agent.daemons.containerd import import_images
-from knarr.cluster.process import Process
+from knarr.kits.system.process import Process
 
 from tests.support.clusters import KNARR, Cluster, eventually, logs, run
 from tests.support.hosts import HostCluster, Traces, hosts

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from knarr.cluster.process import Process
+from knarr.kits.system.process import Process
 
 from tests.cluster.supervision.test_lifecycle_hosts import ROLES, start
 from tests.cluster.supervision.test_lifecycle_refusals import refused

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster.process import Process
+from knarr.kits.system.process import Process
 
 from tests.support.clusters import Done, eventually, run
 

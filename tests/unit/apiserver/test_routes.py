@@ -153,11 +153,6 @@ def test_built_in_routes_get_only_the_context(server: ApiServer) -> None:
     assert server.gateway.call(ADMIN, "GET", "/part")[2] == b"RouteContext"
 
 
-def test_built_in_routes_see_a_setting_that_is_assigned_to_the_server(server, monkeypatch) -> None:
-    monkeypatch.setattr(server, "security_fingerprints", {"a": "b"})
-    assert server.gateway.call(ADMIN, "GET", "/knarr/v1/security")[2] == b'{"fingerprints":{"a":"b"}}\n'
-
-
 def test_mistakes_in_a_route_are_reported_where_they_are_made(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ValueError, match="must be 'GET'"):
         BuiltInRoute("get", "/ask", ask)

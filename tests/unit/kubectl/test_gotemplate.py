@@ -36,7 +36,7 @@ POD: dict[str, Any] = {
             '{{printf "%5s|%-5s|%q|%d|%v" "a" "b" .kind .spec.replicas .spec.containers}}',
             '    a|b    |"Pod"|3|[map[name:c] map[name:d]]',
         ),
-        ("{{eq .spec.replicas 3.0}} {{and 1 0}} {{or 0 `x`}} {{not .absent}}", "true 0 x true"),
+        ("{{eq .spec.replicas 3}} {{and 1 0}} {{or 0 `x`}} {{not .absent}}", "true 0 x true"),
         ("{{eq .spec.replicas 3}} {{gt .spec.replicas 1}}", "true true"),
         ("{{lt 1 2}} {{ge 1 2}} {{ne .kind `Pod`}} {{eq .kind `a` `Pod`}}", "true false false true"),
         ("{{.data.password | base64decode}}", "hidden"),

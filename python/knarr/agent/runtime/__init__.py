@@ -13,31 +13,6 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Literal, Protocol
 
-__all__ = [
-    "CgroupDriver",
-    "Container",
-    "ContainerSpec",
-    "ContainerState",
-    "ContainerStats",
-    "Device",
-    "ExecResult",
-    "Filesystem",
-    "HandlerFeatures",
-    "Image",
-    "ImagePullError",
-    "Limits",
-    "Mount",
-    "Namespaces",
-    "PortMapping",
-    "Runtime",
-    "RuntimeCallError",
-    "RuntimeInfo",
-    "SELinuxLabel",
-    "Sandbox",
-    "SandboxSpec",
-    "Security",
-]
-
 CgroupDriver = Literal["cgroupfs", "systemd"]
 
 

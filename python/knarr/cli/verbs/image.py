@@ -1,7 +1,5 @@
 """knarr image: builds, loads, lists and removes images on the cluster's nodes, without a registry."""
 
-from copy import copy
-
 import click
 
 from knarr.cli import options
@@ -96,8 +94,3 @@ def prune(dry_run: bool, data_dir: str | None) -> None:
         say_on_stderr("no loaded image is unused")
     if not dry_run:
         builder_copies.remove_old(config, say_on_stderr)
-
-
-for _name, _alias in (("ls", copy(list_)), ("rm", copy(remove))):  # the names in earlier releases
-    _alias.name, _alias.hidden = _name, True
-    command.add_command(_alias)

@@ -14,8 +14,8 @@ from knarr.cluster.api.admin_client import call, translate_api_errors
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import extension, host_certificates, keyring
 from knarr.cluster.pki.authorities import read_certificate, read_key
-from knarr.cluster.pki.credentials import NODE_FILES as NODE_FILES
-from knarr.cluster.pki.host_certificates import is_renewal_due as is_renewal_due
+from knarr.cluster.pki.credentials import NODE_FILES
+from knarr.cluster.pki.host_certificates import is_renewal_due
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 from knarr.kits.crypto.certificates import create_signing_request, is_issued_by

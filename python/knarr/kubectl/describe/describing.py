@@ -38,6 +38,3 @@ def describe(session: Session, place: Place, item: Object, *, with_events: bool 
     if with_events and known.events:
         write_events(text, known.events(subject))
     return str(text)
-
-
-__all__ = ["describe", "readable"]

@@ -327,6 +327,3 @@ class _Parser:
 
 def _describe_token(token: Token) -> str:
     return f"<{token.text}>" if token.text else "EOF"
-
-
-__all__ = ["Template", "TemplateError"]

@@ -23,12 +23,8 @@ def is_true(value: Any) -> bool:
 
 
 def _check_comparable(left: Any, right: Any) -> None:
-    """Reject a comparison of different types.
-
-    Unlike in Go, an int may be compared with a float. Earlier releases of knarr required `eq .spec.replicas 3.0`, and
-    such templates must keep working.
-    """
-    if type(left) is not type(right) and {type(left), type(right)} != {int, float}:
+    """Reject a comparison of different types, as Go does."""
+    if type(left) is not type(right):
         raise FunctionError("incompatible types for comparison")
 
 

@@ -9,8 +9,7 @@ from typing import Any, Final, NamedTuple
 from knarr.client import rollouts
 from knarr.client.errors import InputError
 from knarr.client.resources import CONTROLLER_REVISIONS, REPLICA_SETS
-from knarr.client.rollouts import REVISION as REVISION
-from knarr.client.rollouts import without_template_hash
+from knarr.client.rollouts import REVISION, without_template_hash
 from knarr.conventions.workload_kinds import ROLLOUT_KINDS, WORKLOAD_KINDS
 from knarr.kits.objects import controller_uid
 from knarr.kubectl.errors import CommandError
