@@ -1,8 +1,9 @@
 """Replaces the node's credentials when the cluster rotates its keys or removes a host."""
 
-import asyncio
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
+
+from knarr.kits.polling import Polls
 
 from .errors import AgentError
 from .pods.referenced_objects import TokenCache
@@ -34,12 +35,12 @@ class Credentials:
 
     async def wait_for_renewed_tokens(self, key_id: str) -> None:
         """Wait until all running pods have tokens signed by this key. Raises AgentError on timeout."""
-        end = asyncio.get_running_loop().time() + WRITE_SECONDS_MAX
-        while behind := [w.pod["metadata"] for w in self._workers.values() if self._has_stale_token(w, key_id)]:
-            if asyncio.get_running_loop().time() > end:
-                names = ", ".join(f"{each['namespace']}/{each['name']}" for each in behind[:PODS_SHOWN_MAX])
-                raise AgentError(f"could not renew the tokens of the pods {names}", "see their events")
-            await asyncio.sleep(POLL_SECONDS)
+        async for _ in Polls(WRITE_SECONDS_MAX, POLL_SECONDS):
+            behind = [w.pod["metadata"] for w in self._workers.values() if self._has_stale_token(w, key_id)]
+            if not behind:
+                return
+        names = ", ".join(f"{each['namespace']}/{each['name']}" for each in behind[:PODS_SHOWN_MAX])
+        raise AgentError(f"could not renew the tokens of the pods {names}", "see their events")
 
     def _has_stale_token(self, worker: PodWorker, key_id: str) -> bool:
         return worker.is_running() and any(

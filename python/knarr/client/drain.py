@@ -16,6 +16,7 @@ from knarr.client.outages import retry_read
 from knarr.client.protocol import Object
 from knarr.client.resources import DAEMON_SETS, NODES, PODS
 from knarr.kits.objects import find_controller, has_ended
+from knarr.kits.polling import Polls
 from knarr.kits.text.gofmt import format_go_duration
 from knarr.kits.text.timestamps import parse_time
 
@@ -179,11 +180,10 @@ async def _delete_pods(http: HttpClient, pods: list[Object], options: DrainOptio
         except ApiError as error:
             yield error.message
             return
-    while not options.dry_run and (pods := await _remaining_pods(http, pods, options, say, "deleted", end)):
-        if time.monotonic() >= end:
-            yield "context deadline exceeded"
+    async for _ in Polls(end - time.monotonic(), _POLL_SECONDS, http.wire.sleep):
+        if options.dry_run or not (pods := await _remaining_pods(http, pods, options, say, "deleted", end)):
             return
-        await http.wire.sleep(_POLL_SECONDS)
+    yield "context deadline exceeded"
 
 
 async def _remaining_pods(

@@ -6,7 +6,6 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator
 from ipaddress import IPv6Network
 from pathlib import Path
@@ -18,6 +17,7 @@ from knarr.cluster.pki import host_certificates, kubeconfig
 from knarr.conventions.ipv6 import Ipv6Ranges
 from knarr.kits import clock
 from knarr.kits.crypto.certificates import CertificateSpec
+from knarr.kits.polling import Polls
 
 IPV6_RANGES: Final = Ipv6Ranges(services=(IPv6Network("fd00:10:96::/112"),))
 _HOST: Final = "127.0.0.1"
@@ -64,13 +64,11 @@ def controller_settings(pki: Path) -> dict[str, Any]:
 
 def await_untainted(server: ApiServer, name: str) -> None:
     """Wait until the controller has removed a new Node's not-ready taint."""
-    end = time.monotonic() + _UNTAINT_SECONDS_MAX
-    while node := server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}}):
-        if all(taint["key"] != _NOT_READY for taint in node["spec"].get("taints", ())):
+    for _ in Polls(_UNTAINT_SECONDS_MAX, _POLL_SECONDS):
+        node = server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
+        if not node or all(taint["key"] != _NOT_READY for taint in node["spec"].get("taints", ())):
             return
-        if time.monotonic() > end:
-            raise TimeoutError(f"node {name} still has the taint {_NOT_READY} after {_UNTAINT_SECONDS_MAX} s")
-        time.sleep(_POLL_SECONDS)
+    raise TimeoutError(f"node {name} still has the taint {_NOT_READY} after {_UNTAINT_SECONDS_MAX} s")
 
 
 def ensure_account(server: ApiServer) -> None:

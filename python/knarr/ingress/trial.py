@@ -4,7 +4,6 @@ A rolling update alone is not safe enough. With bad arguments it keeps the old p
 hosts restart.
 """
 
-import asyncio
 import copy
 from contextlib import suppress
 from typing import Final
@@ -17,6 +16,7 @@ from knarr.cluster.waiting import Say
 from knarr.ingress.health import find
 from knarr.ingress.settings import NAME, NAMESPACE, own_object
 from knarr.kits.deadline import Deadline
+from knarr.kits.polling import Polls
 
 POD: Final = "trial"
 SECONDS_MAX: Final = 300
@@ -36,11 +36,11 @@ async def try_arguments(client: Client, daemon_set: Object, say: Say) -> None:
     await remove(client)
     await client.create(PODS, _pod_of(daemon_set), NAMESPACE)
     try:
-        deadline = Deadline(SECONDS_MAX)
-        while cause := pending(await client.get(PODS, POD, NAMESPACE)):
-            if deadline.expired():
-                raise Refusal(f"Traefik did not get ready with these arguments in {SECONDS_MAX} s: {cause}", HINT)
-            await asyncio.sleep(POLL_SECONDS)
+        async for _ in Polls(Deadline(SECONDS_MAX), POLL_SECONDS):
+            if not (cause := pending(await client.get(PODS, POD, NAMESPACE))):
+                break
+        else:
+            raise Refusal(f"Traefik did not get ready with these arguments in {SECONDS_MAX} s: {cause}", HINT)
     finally:
         await remove(client)
 

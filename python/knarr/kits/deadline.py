@@ -17,11 +17,11 @@ class Deadline:
     `processes` returns the processes that do the work. While they are busy, the deadline is extended by `seconds`.
 
         deadline = Deadline(60)
-        while missing := nodes_without(image):
+        for _ in Polls(deadline, 0.2):
+            if not (missing := nodes_without(image)):
+                return
             deadline.progress(missing)
-            if deadline.expired():
-                raise TimeoutError(f"{missing} did not fetch {image}")
-            time.sleep(0.2)
+        raise TimeoutError(f"{missing} did not fetch {image}")
     """
 
     def __init__(

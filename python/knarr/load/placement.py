@@ -7,9 +7,7 @@ Another workload's pod can still land on a hollow node if it tolerates all taint
 ValidatingAdmissionPolicy also keeps such a pod's claims from being bound to a hollow node.
 """
 
-import asyncio
 import json
-import time
 from contextlib import suppress
 from typing import Final
 from urllib.parse import urlencode
@@ -25,6 +23,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.codec import json_loads
 from knarr.conventions.load_runs import LABEL
 from knarr.kits.objects import at, controller_of
+from knarr.kits.polling import Polls
 from knarr.load.nodes import node_prefix
 
 _TOLERATION: Final = {"key": LABEL, "operator": "Exists"}
@@ -159,13 +158,11 @@ async def wait_for_policy(client: HttpClient, namespace: str) -> None:
     A webhook may reject the test pod, so this gives up after some seconds. If the policy is not active then, and one of
     the run's pods lands on a real node, the run stops.
     """
-    end = time.monotonic() + _ACTIVATION_SECONDS_MAX
-    while time.monotonic() < end:
+    async for _ in Polls(_ACTIVATION_SECONDS_MAX, _POLL_SECONDS):
         with suppress(ApiError):
             pod = await client.call("POST", PODS.path(namespace), {"dryRun": "All"}, _PROBE)
             if at(pod, "spec", "nodeSelector", LABEL):
                 return
-        await asyncio.sleep(_POLL_SECONDS)
 
 
 def _policy_spec(run: str) -> Object:

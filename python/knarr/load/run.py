@@ -20,7 +20,9 @@ from knarr.client.resources import NAMESPACES
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, seconds_until_expiry
 from knarr.kits import clock
+from knarr.kits.deadline import Deadline
 from knarr.kits.objects import is_terminating, name_of
+from knarr.kits.polling import Polls
 from knarr.kits.text.timestamps import format_time
 from knarr.load import placement, run_lease, server_metrics
 from knarr.load.fleet import Fleet
@@ -392,15 +394,13 @@ class _Run:
         """Wait for the default ServiceAccounts, without which pods are rejected."""
         end = time.monotonic() + _READY_MAX
         for name in self._namespaces:
-            while True:
-                try:
+            async for _ in Polls(end - time.monotonic(), _POLL_SECONDS):
+                with suppress(NotFound):
                     await self._client.request("GET", f"/api/v1/namespaces/{name}/serviceaccounts/default")
                     break
-                except NotFound:
-                    if time.monotonic() > end:
-                        message = f"namespace {name} got no ServiceAccount 'default'"
-                        raise Refusal(message, "check that the cluster's controllers are running") from None
-                    await asyncio.sleep(_POLL_SECONDS)
+            else:
+                message = f"namespace {name} got no ServiceAccount 'default'"
+                raise Refusal(message, "check that the cluster's controllers are running")
 
     async def _add_nodes(self, nodes: Fleet, is_tainted: bool) -> None:
         count, watches = self._scenario.nodes, self._scenario.watches
@@ -423,13 +423,13 @@ class _Run:
         self, what: str, total: int, done: Callable[[], int], work: asyncio.Task[Any] | None = None
     ) -> None:
         """Return when `done` reaches the total, or `work` has ended. Raises Refusal if there is no more progress."""
-        board, progressed_at = self._steps.board, time.monotonic()
+        board, deadline = self._steps.board, Deadline(_READY_MAX)
         with board.showing(Progress(what, total)) as progress:
-            while (now := int(done())) < total and not (work is not None and work.done()):
-                if now > progress.done:
-                    progress.done, progressed_at = now, time.monotonic()
-                elif time.monotonic() - progressed_at > _READY_MAX:
-                    message = f"{what}: {now} of {total}, without progress for {_READY_MAX:g} s"
-                    suspect = "the server's log" if board.last_error() else "that the cluster's controllers are running"
-                    raise Refusal(board.with_last_error(message), f"check {suspect}")
-                await asyncio.sleep(_POLL_SECONDS)
+            async for _ in Polls(deadline, _POLL_SECONDS):
+                if (now := int(done())) >= total or (work is not None and work.done()):
+                    return
+                progress.done = max(progress.done, now)
+                deadline.progress(progress.done)
+            message = f"{what}: {now} of {total}, without progress for {_READY_MAX:g} s"
+            suspect = "the server's log" if board.last_error() else "that the cluster's controllers are running"
+            raise Refusal(board.with_last_error(message), f"check {suspect}")

@@ -1,7 +1,6 @@
 """The network of one node, as separately supervised tasks: a failure of one does not stop the others."""
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -16,6 +15,7 @@ from knarr.conventions.ipv6 import pod_ranges as ipv6_pod_ranges
 from knarr.conventions.node_reports import Fields
 from knarr.conventions.tenants import ISOLATED
 from knarr.kits.objects import Object, labels_of
+from knarr.kits.polling import Polls
 from knarr.kits.system.load import stretch
 from knarr.kits.tasks import Latch, report_member_health, supervise
 from knarr.network import bridge, cni_files, dns, firewall, nft, replacements
@@ -80,11 +80,10 @@ class NetworkConfig:
 
 async def _wait_until(is_ready: Callable[[], bool], problem: str) -> None:
     """Wait for a part of the network that a new pod needs. Raises NetworkError."""
-    deadline = time.monotonic() + stretch(RULES_SECONDS)
-    while not is_ready():
-        if time.monotonic() > deadline:
-            raise NetworkError(problem)
-        await asyncio.sleep(POLL_SECONDS)
+    async for _ in Polls(stretch(RULES_SECONDS), POLL_SECONDS):
+        if is_ready():
+            return
+    raise NetworkError(problem)
 
 
 class NodeNetwork:

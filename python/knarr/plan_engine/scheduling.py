@@ -5,7 +5,6 @@ A scheduler that ran all the time would race with the controllers, and nobody co
 
 import json
 import re
-import time
 from contextlib import suppress
 from typing import Final
 
@@ -16,6 +15,7 @@ from knarr.conventions.resource_claims import pod_claims
 from knarr.errors import Conflict, NotFound
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import condition_status
+from knarr.kits.polling import Polls
 from knarr.plan_engine.inventory import Inventory
 from knarr.plan_engine.records import Key
 from knarr.planning.errors import PlanError
@@ -75,10 +75,8 @@ def run_round(inventory: Inventory, names: list[str]) -> None:
     deadline = Deadline(_ROUND_SECONDS_MAX)
     scheduler = _core.Scheduler(inventory.server.gateway, scheduler_configuration(names))
     try:
-        while not _is_done(scheduler.metrics()):
-            if deadline.expired():
-                raise PlanError("the scheduler of the copy does not finish")
-            time.sleep(_POLL_SECONDS)
+        if not any(_is_done(scheduler.metrics()) for _ in Polls(deadline, _POLL_SECONDS)):
+            raise PlanError("the scheduler of the copy does not finish")
     finally:
         scheduler.stop()
     _await_verdicts(inventory, waiting)
@@ -90,11 +88,10 @@ def _await_verdicts(inventory: Inventory, waiting: list[Key]) -> None:
     A timeout is not an error, because the pods of a gang that waits for volumes never get the condition.
     """
     deadline = Deadline(_VERDICT_SECONDS_MAX)
-    while waiting := [key for key in waiting if not _is_decided(inventory.get(resources.PODS, key))]:
-        deadline.progress(len(waiting))
-        if deadline.expired():
+    for _ in Polls(deadline, _POLL_SECONDS):
+        if not (waiting := [key for key in waiting if not _is_decided(inventory.get(resources.PODS, key))]):
             return
-        time.sleep(_POLL_SECONDS)
+        deadline.progress(len(waiting))
 
 
 def _is_done(metrics: str) -> bool:

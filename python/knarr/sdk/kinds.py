@@ -1,7 +1,6 @@
 """Resolves a word, an object or a class of knarr.types to a resource."""
 
 import re
-import time
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -10,6 +9,7 @@ from knarr.client.discovery import ServedResource, discover, find_by_name
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Resource
+from knarr.kits.polling import Polls
 from knarr.sdk.objects import InputError, Object
 
 ALL: Final = "*"
@@ -72,15 +72,13 @@ class Kinds:
 
     async def wait_for(self, item: Mapping[str, Any], seconds: float) -> None:
         """Wait until the server has the kind of an object. Raises InputError if the time runs out."""
-        deadline = time.monotonic() + seconds
-        while True:
+        async for _ in Polls(seconds, _POLL_SECONDS, self._client.wire.sleep):
             try:
                 await self.find(item)
                 return
-            except InputError:
-                if time.monotonic() > deadline:
-                    raise
-            await self._client.wire.sleep(_POLL_SECONDS)
+            except InputError as error:
+                failure = error
+        raise failure
 
     def _suggestion(self, word: str) -> str:
         if "/" in word:

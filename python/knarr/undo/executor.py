@@ -12,6 +12,7 @@ from knarr.client.errors import AlreadyExists, ApiError, Conflict, Forbidden, In
 from knarr.client.http import PATCH_TYPES, HttpClient, delete_options
 from knarr.client.protocol import Object, Preconditions, Resource
 from knarr.kits.objects import at, find_controller, owners_of, uid_of
+from knarr.kits.polling import Polls
 from knarr.undo import bin, recreation
 from knarr.undo.field_managers import MANAGER, former_managers, manager_names, managers_at_creation
 from knarr.undo.objects import Key
@@ -342,16 +343,13 @@ class Executor:
 
 async def wait_until_gone(client: HttpClient, key: Key, resource: Resource, uid: str, seconds: float) -> bool:
     """Wait until the object with this uid is gone. Returns False if it is still there after `seconds`."""
-    end = time.monotonic() + seconds
-    while True:
+    async for _ in Polls(seconds, POLL_SECONDS, client.wire.sleep):
         try:
             if uid_of(await client._patient().get(resource, key.name, key.namespace)) != uid:
                 return True
         except NotFound:
             return True
-        if time.monotonic() >= end:
-            return False
-        await client.wire.sleep(POLL_SECONDS)
+    return False
 
 
 def _replanned(step: Step, live: Object) -> Step:

@@ -2,7 +2,6 @@
 
 import json
 import shlex
-import time
 from typing import Final
 
 from knarr.client import resources as kinds
@@ -12,6 +11,7 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.diagnosis.data_table import DataPath, DataTable, changed_rows, data_table
 from knarr.kits.objects import at, uid_of
+from knarr.kits.polling import Polls
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import format_names
 from knarr.undo.effects import Effect
@@ -54,17 +54,17 @@ async def _misplacement_notes(client: HttpClient, facts: Facts, effect: Effect, 
     key = effect.key
     objects = await _former_objects(client, facts, key.namespace) | {uid_of(effect.before): effect.before or {}}
     former = {path: row for path, row in data_table(objects.values()).items() if path in paths and row.nodes}
-    end = time.monotonic() + _SCHEDULING_SECONDS_MAX
-    while former:
+    if not former:
+        return []
+    async for _ in Polls(_SCHEDULING_SECONDS_MAX, POLL_SECONDS, client.wire.sleep):
         live: list[Object] = []
         for resource in {effect.resource, kinds.REPLICA_SETS, kinds.PODS}:
             live += (await list_by_key(client._patient(), resource, key.namespace)).values()
         present = data_table(live)
-        if _are_scheduled(former, present) or time.monotonic() > end:
-            moved = [(row, other) for _, row, other in changed_rows(former, present) if other]
-            return [_note(key, row.directory, row.nodes - other.nodes, row.nodes) for row, other in moved[:1]]
-        await client.wire.sleep(POLL_SECONDS)
-    return []
+        if _are_scheduled(former, present):
+            break
+    moved = [(row, other) for _, row, other in changed_rows(former, present) if other]
+    return [_note(key, row.directory, row.nodes - other.nodes, row.nodes) for row, other in moved[:1]]
 
 
 async def _former_objects(client: HttpClient, facts: Facts, namespace: str) -> dict[str, Object]:

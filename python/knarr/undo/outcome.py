@@ -1,6 +1,5 @@
 """Reads the result of an undo, and lists where it is not what the plan promised."""
 
-import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
@@ -13,6 +12,7 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.diagnosis.data_table import claim_row, ordinals_of
 from knarr.kits.objects import at, is_terminating, labels_of, resource_version_of, uid_of
+from knarr.kits.polling import Polls
 from knarr.kits.text.wording import format_names
 from knarr.undo import recreation, volumes
 from knarr.undo.executor import POLL_SECONDS
@@ -191,12 +191,11 @@ async def _settled_claims(client: HttpClient, keys: Sequence[Key]) -> dict[Key, 
     After a scale-down is undone, a pod may still own its claim for a moment. Until that changes, it is unknown whether
     the claim will be deleted with the pod.
     """
-    end = time.monotonic() + _RELEASE_SECONDS_MAX
-    while True:
+    async for _ in Polls(_RELEASE_SECONDS_MAX, POLL_SECONDS, client.wire.sleep):
         found = await _read(client._patient(), ((_CLAIMS, key) for key in keys))
-        if not any(_goes_with_pod(found.get(key)) for key in keys) or time.monotonic() > end:
-            return found
-        await client.wire.sleep(POLL_SECONDS)
+        if not any(_goes_with_pod(found.get(key)) for key in keys):
+            break
+    return found
 
 
 def _goes_with_pod(claim: Object | None) -> bool:
@@ -218,13 +217,12 @@ async def _claims_at_risk(client: HttpClient, facts: Facts, plan: UndoPlan, need
     sets = {key: claims for key, claims in sets.items() if claims}
     if any(key not in updated and at(former_object(facts, key), "spec") == live[key]["spec"] for key in sets):
         await client.wire.sleep(_OPERATOR_SECONDS)
-    end = time.monotonic() + _RELEASE_SECONDS_MAX
-    while True:
+    async for _ in Polls(_RELEASE_SECONDS_MAX, POLL_SECONDS, client.wire.sleep):
         found = await _read(client._patient(), ((kinds.STATEFUL_SETS, key) for key in sets))
         at_risk = [claim for key, claims in sets.items() for claim in claims if _may_delete(found.get(key), claim)]
-        if not at_risk or time.monotonic() > end:
-            return at_risk
-        await client.wire.sleep(POLL_SECONDS)
+        if not at_risk:
+            break
+    return at_risk
 
 
 def _may_delete(stateful_set: Object | None, claim: Key) -> bool:

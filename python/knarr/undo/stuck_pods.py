@@ -4,7 +4,6 @@ While any pod is unready, the StatefulSet controller replaces no pods, even if t
 Source: Kubernetes' documentation of StatefulSets, "Forced rollback".
 """
 
-import time
 from contextlib import suppress
 from typing import Final
 
@@ -13,6 +12,7 @@ from knarr.client.errors import ApiError, Conflict, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Preconditions
 from knarr.kits.objects import at, controller_uid, is_outdated, is_ready, is_terminating, labels_of, name_of, uid_of
+from knarr.kits.polling import Polls
 from knarr.undo.executor import POLL_SECONDS
 from knarr.undo.plan import Note, UndoPlan
 from knarr.values import selector_text
@@ -44,9 +44,9 @@ async def _await_observed(client: HttpClient, name: str, namespace: str) -> Obje
     Until then, the controller could recreate a deleted pod from the old template.
     """
     client = client._patient()
-    end = time.monotonic() + _OBSERVED_SECONDS_MAX
-    while is_outdated(live := await client.get(kinds.STATEFUL_SETS, name, namespace)) and time.monotonic() < end:
-        await client.wire.sleep(POLL_SECONDS)
+    async for _ in Polls(_OBSERVED_SECONDS_MAX, POLL_SECONDS, client.wire.sleep):
+        if not is_outdated(live := await client.get(kinds.STATEFUL_SETS, name, namespace)):
+            break
     return live
 
 

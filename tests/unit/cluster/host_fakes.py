@@ -30,6 +30,7 @@ from knarr.cluster.pki.credentials import NODE_FILES
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import config_file
 from knarr.errors import StatusError
+from knarr.kits import polling
 from knarr.kits.crypto.certificates import make_key, pem_of_key, requested_key
 from knarr.kits.deadline import Deadline
 from knarr.status import master_status
@@ -264,7 +265,7 @@ def world(monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda _descriptor: None)
     monkeypatch.setattr(config_file, "default_path", lambda: None)
     monkeypatch.setattr(Deadline.__init__, "__defaults__", (tuple, made.clock.monotonic))
-    for module in (waiting, rotation, encryption):
+    for module in (polling, rotation, encryption):
         monkeypatch.setattr(module, "time", made.clock)
     for limit in ("POLL_SECONDS_MIN", "POLL_SECONDS_MAX"):  # Long waits take few rounds.
         monkeypatch.setattr(waiting, limit, 9.0)

@@ -14,6 +14,7 @@ from knarr.cluster import address, child, config, waiting
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import failures, log_level, notify, processes
+from knarr.kits import polling
 from knarr.kits.deadline import Deadline
 
 from tests.unit.cluster.host_fakes import Clock, Overlay, failing, refused, write_files
@@ -100,7 +101,7 @@ def test_the_error_of_a_child_reaches_its_parent(monkeypatch, error, message, hi
 def test_a_long_wait_polls_less_often_and_says_why(monkeypatch):
     clock = Clock()
     reports = []
-    monkeypatch.setattr(waiting, "time", clock)
+    monkeypatch.setattr(polling, "time", clock)
     with refused("gave up after 10[01] s waiting for it: busy"):
         waiting.wait_until("it", lambda: "busy", Deadline(100, clock=clock.monotonic), "", reports.append)
     assert reports == ["waiting for it: busy"] * 6 and 190 < clock.sleeps < 215

@@ -13,11 +13,12 @@ from knarr.cli.verbs import status
 from knarr.client.errors import ConnectionFailed
 from knarr.client.resources import NAMESPACES, NODES
 from knarr.client.wire import finish
-from knarr.cluster import address, waiting
+from knarr.cluster import address
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
+from knarr.kits import polling
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process
@@ -137,7 +138,7 @@ def host(master_files, tmp_path, monkeypatch):
     monkeypatch.setattr(address_status, "virtual_addresses", set)
     for module in (roles, readiness):
         monkeypatch.setattr(module, "containerd_of", lambda _: None)
-    for module in (address_status, waiting, readiness):
+    for module in (address_status, polling, readiness):
         monkeypatch.setattr(module, "time", SimpleNamespace(sleep=host.sleep, monotonic=lambda: host.now))
     for module in (ingress_status, readiness):
         monkeypatch.setattr(module, "Deadline", lambda seconds, *_: Deadline(seconds, clock=lambda: host.now))

@@ -3,6 +3,7 @@
 import asyncio
 from pathlib import Path
 
+from knarr.kits.polling import Polls
 from knarr.kits.system.presence import is_socket
 
 from ..config import AgentConfig
@@ -94,19 +95,16 @@ async def wait_for_engine(endpoint: str, seconds: float = START_SECONDS) -> None
     seconds: how long to retry. Once the Engine accepts a request, the normal call timeout applies instead.
     """
     engine = Engine(endpoint)
-    until = asyncio.get_running_loop().time() + seconds
     try:
-        while True:
+        async for _ in Polls(seconds, POLL_SECONDS):
             try:
                 await engine.call("GET", "/info")
                 return
             except EngineTooOld as error:
                 raise AgentError(str(error), "install a newer one, or omit --runtime docker") from None
             except RuntimeCallError as error:
-                if asyncio.get_running_loop().time() >= until:
-                    where = endpoint or SOCKET
-                    hint = "apt-get install docker.io and start it, or omit --runtime docker"
-                    raise AgentError(f"no Docker Engine responds on {where}: {error.details}", hint) from None
-            await asyncio.sleep(POLL_SECONDS)
+                details = error.details
+        hint = "apt-get install docker.io and start it, or omit --runtime docker"
+        raise AgentError(f"no Docker Engine responds on {endpoint or SOCKET}: {details}", hint)
     finally:
         await engine.close()

@@ -13,6 +13,7 @@ from contextlib import suppress
 from knarr.client import ApiError, Client
 from knarr.client.resources import NODES
 from knarr.conventions.image_space import REQUEST_LABEL, SpaceRequest, SpaceResponse
+from knarr.kits.polling import Polls
 from knarr.kits.tasks import TaskSet
 from knarr.kits.text.byte_sizes import format_bytes
 
@@ -129,6 +130,7 @@ class SpaceRequests:
 
 async def _wait_until(is_met: Callable[[], bool], seconds: float) -> None:
     """Poll until `is_met` returns True. Raises TimeoutError after `seconds`."""
-    async with asyncio.timeout(seconds):
-        while not is_met():  # noqa: ASYNC110  (a rare and short wait, for state of several owners)
-            await asyncio.sleep(POLL_SECONDS)
+    async for _ in Polls(seconds, POLL_SECONDS):
+        if is_met():
+            return
+    raise TimeoutError

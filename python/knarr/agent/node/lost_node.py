@@ -7,9 +7,9 @@ by their cgroup, and the pods' network namespaces by the bridge that they are at
 import logging
 import os
 import signal
-import time
 
 from knarr.kits import tree
+from knarr.kits.polling import Polls
 from knarr.kits.system.process import find_by_arguments
 from knarr.network.linux.links import ip, ip_json, list_links
 
@@ -43,9 +43,9 @@ def remove_lost_node(config: AgentConfig, node: str) -> None:
     Cgroups.detect().remove_node(node)
     for name in namespaces_on_bridge(config.bridge):
         ip("netns", "delete", name, tolerate="No such file")
-    end_at = time.monotonic() + LINK_REMOVAL_SECONDS_MAX
-    while list_links("show", "master", config.bridge) and time.monotonic() < end_at:
-        time.sleep(0.05)
+    for _ in Polls(LINK_REMOVAL_SECONDS_MAX, 0.05):
+        if not list_links("show", "master", config.bridge):
+            break
     leftovers.remove(config)
     remove_folders(config)
     try:

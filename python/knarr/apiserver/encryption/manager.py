@@ -20,6 +20,7 @@ from knarr.errors import Conflict, OpenError
 from knarr.files.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
 from knarr.files.kube_file import KubeFileError
 from knarr.kits.objects import Object
+from knarr.kits.polling import Polls
 from knarr.kits.system.presence import exists
 from knarr.kits.ticks import until_tick
 
@@ -84,11 +85,10 @@ class EncryptionManager:
         if self._store.stats()["cluster"]["keys"] or len(self._store.members()[1]) > 1:
             return
         self._core.write({}, {})  # a new store raises its feature level after its first write
-        end = time.monotonic() + _LEVEL_SECONDS_MAX
-        while self._store.standing()["level"] < ENCRYPTION_FEATURE_LEVEL:
-            if time.monotonic() > end:
-                raise OSError(f"the new store has not reached feature level {ENCRYPTION_FEATURE_LEVEL}")
-            time.sleep(0.001)
+        if not any(
+            self._store.standing()["level"] >= ENCRYPTION_FEATURE_LEVEL for _ in Polls(_LEVEL_SECONDS_MAX, 0.001)
+        ):
+            raise OSError(f"the new store has not reached feature level {ENCRYPTION_FEATURE_LEVEL}")
         key = self._first_key()
         records = {
             "keyring": self._core.keyring(key.secret, []),

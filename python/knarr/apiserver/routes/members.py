@@ -16,6 +16,7 @@ from knarr.apiserver.routes.join import is_this_member
 from knarr.apiserver.slow_syncs import SYNC_WATCH
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
+from knarr.kits.polling import Polls
 from knarr.kits.system.paths import write_atomic
 
 MEMBERS, SNAPSHOTS = "/knarr/v1/members", "/knarr/v1/snapshots"
@@ -91,15 +92,15 @@ def remove_member(context: RouteContext, request: Request) -> Response:
 def revoke_with_retry(context: RouteContext, name: str) -> None:
     """Revoke a removed member's credentials. The member may have been the leader, so retry during the election.
     Raises StatusError."""
-    end = time.monotonic() + ELECTION_SECONDS_MAX
-    while True:
+    for _ in Polls(ELECTION_SECONDS_MAX, 0.1):
         try:
             return hosts.revoke_certificates(context.local, name, is_master=True)
         except StatusError as error:
-            if error.code < 500 or time.monotonic() > end:
-                what = f"{name} is no longer a member, but keeps its access until `knarr host remove {name}`"
-                raise StatusError.internal(f"{what}: {error}") from None
-        time.sleep(0.1)
+            failure = error
+            if error.code < 500:
+                break
+    what = f"{name} is no longer a member, but keeps its access until `knarr host remove {name}`"
+    raise StatusError.internal(f"{what}: {failure}")
 
 
 def save_snapshot(context: RouteContext, request: Request) -> Response:

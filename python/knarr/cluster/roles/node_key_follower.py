@@ -13,6 +13,7 @@ from knarr.cluster.pki.rotation_state import ANNOTATION, NAMESPACE, RENEWED, RET
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles.key_followers import apply_rotation_document, loaded_serial
 from knarr.kits.crypto.pem import key_id
+from knarr.kits.polling import Polls
 from knarr.kits.tasks import report_healthy
 lazy from knarr.agent.agent import Companion
 lazy from knarr.client import Informer
@@ -100,9 +101,8 @@ def _has_valid_signature(config: Config, document: str) -> bool:
 
 async def _await_processes(config: Config, serial: int) -> None:
     """Wait until the server and the controllers have loaded the rotation state `serial`. Raises Refusal on timeout."""
-    end = asyncio.get_running_loop().time() + PROCESS_SECONDS_MAX
-    for role in ("server", "controllers"):
-        while loaded_serial(config, role) < serial:
-            if asyncio.get_running_loop().time() > end:
-                raise Refusal(f"the keys are not loaded by the {role}: see {config.paths.log(role)}", "")
-            await asyncio.sleep(PROCESS_POLL_SECONDS)
+    async for _ in Polls(PROCESS_SECONDS_MAX, PROCESS_POLL_SECONDS):
+        behind = [role for role in ("server", "controllers") if loaded_serial(config, role) < serial]
+        if not behind:
+            return
+    raise Refusal(f"the keys are not loaded by the {behind[0]}: see {config.paths.log(behind[0])}", "")

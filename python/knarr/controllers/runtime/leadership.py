@@ -8,13 +8,13 @@ refused once another master leads.
 import asyncio
 import json
 import logging
-import time
 from collections.abc import Collection
 from typing import Any, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Client
 from knarr.controllers.runtime.sources import Source
+from knarr.kits.polling import Polls
 
 _log = logging.getLogger(__name__)
 
@@ -67,9 +67,7 @@ class Leadership:
 
 async def _wait_for_revision(sources: Collection[Source], revision: int) -> bool:
     """Wait until all views have reached `revision`. Returns False after a timeout."""
-    deadline = time.monotonic() + _CATCH_UP_SECONDS
-    while any(source.view.revision() < revision for source in sources):
-        if time.monotonic() > deadline:
-            return False
-        await asyncio.sleep(0.01)
-    return True
+    async for _ in Polls(_CATCH_UP_SECONDS, 0.01):
+        if all(source.view.revision() >= revision for source in sources):
+            return True
+    return False

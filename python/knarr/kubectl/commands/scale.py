@@ -1,9 +1,10 @@
 """kubectl scale: changes the number of pods."""
 
-import time
+from contextlib import suppress
 from typing import Final
 
 from knarr.client.errors import Conflict
+from knarr.kits.polling import Polls
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -47,18 +48,14 @@ def _set_replicas(session: Session, place: Place, flags: Flags, params: dict[str
     path = place.path("scale")
     if flags.current_replicas == -1 and not flags.resource_version:
         return session.patch(path, "merge", {"spec": {"replicas": flags.replicas}}, params)
-    end = time.monotonic() + _RETRY_SECONDS
-    while True:
+    for _ in Polls(_RETRY_SECONDS, 1):
         scale: Object = session.get(path)
         _check_preconditions(scale, flags)
         scale["spec"]["replicas"] = flags.replicas
-        try:
+        with suppress(Conflict):
             updated: Object = session.ask("PUT", path, params, scale)
             return updated
-        except Conflict:
-            if time.monotonic() > end:
-                raise CommandError("timed out waiting for the condition") from None
-            time.sleep(1)
+    raise CommandError("timed out waiting for the condition")
 
 
 def _check_preconditions(scale: Object, flags: Flags) -> None:
@@ -71,15 +68,12 @@ def _check_preconditions(scale: Object, flags: Flags) -> None:
 
 def _wait_for_replicas(session: Session, place: Place, flags: Flags) -> None:
     """Wait until the workload has the requested replicas, or somebody else scales it."""
-    end = time.monotonic() + flags.timeout
-    while True:
+    for _ in Polls(flags.timeout, 1):
         scale = session.get(place.path("scale"))
         wanted = scale["spec"].get("replicas", 0)
         if wanted != flags.replicas or scale["status"].get("replicas", 0) == wanted:
             return
-        if time.monotonic() > end:
-            raise CommandError(f'timed out waiting for "{place.name}" to be synced')
-        time.sleep(1)
+    raise CommandError(f'timed out waiting for "{place.name}" to be synced')
 
 
 COMMAND = Command(

@@ -4,11 +4,13 @@ Source: kubectl `pkg/cmd/wait`.
 """
 
 import time
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from knarr.client.conditions import VALUE_SEPARATOR, Predicate, parse_condition
 from knarr.client.errors import ApiError, InputError, NotFound
+from knarr.kits.polling import Polls
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, as_command_error, raise_all
 from knarr.kubectl.flags import Flag, Line
@@ -94,15 +96,11 @@ def parse_for_flag(text: str) -> Predicate:
 
 
 def _wait_until_created(session: Session, line: Line, end: float) -> None:
-    while True:
-        try:
+    for _ in Polls(end - time.monotonic(), _POLL_SECONDS):
+        with suppress(NotFound):
             if any([bool(fetch_items(session, place, line.flags)) for place in find_places(session, line)]):
                 return
-        except NotFound:
-            pass
-        if time.monotonic() >= end:
-            raise CommandError("timed out waiting for the condition")
-        time.sleep(_POLL_SECONDS)
+    raise CommandError("timed out waiting for the condition")
 
 
 def _wait_until_deleted(session: Session, item: Item, end: float) -> None:

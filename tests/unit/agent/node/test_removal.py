@@ -9,6 +9,7 @@ from types import SimpleNamespace as Fake
 import pytest
 from knarr.agent.node import leftovers, lost_node, orphans, shutdown, teardown
 from knarr.agent.runtime import ContainerState, RuntimeCallError
+from knarr.kits import polling
 from knarr.kits.tasks import TaskHealth, TaskSet
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock
@@ -112,8 +113,8 @@ def test_a_lost_node_takes_only_the_namespaces_on_its_bridge(tmp_path, steps, co
         "ip": lambda *words, **_: steps.append(" ".join(words)),
         "ip_json": lambda *_: known,
         "list_links": lambda *_: listings.pop(0),
-        "time": Fake(monotonic=lambda: 0, sleep=steps.of("wait")),
     }
+    monkeypatch.setattr(polling, "time", Fake(monotonic=lambda: 0, sleep=steps.of("wait")))
     for name, edge in edges.items():
         monkeypatch.setattr(lost_node, name, edge)
     steps.failures["Docker"] = [RuntimeCallError("not installed")]
