@@ -11,7 +11,6 @@ import hashlib
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from knarr.apiserver.http import JSON, PROTOBUF
@@ -68,8 +67,8 @@ _CUSTOM_PRIORITY: Final = Priority(1000, 100)
 class ApiServiceIndex(NamedTuple):
     """What APIServices add to discovery. `remote` has each server's resources, or None if the server is down."""
 
-    priorities: Mapping[GroupVersion, Priority] = MappingProxyType({})
-    remote: Mapping[GroupVersion, list[Object] | None] = MappingProxyType({})
+    priorities: Mapping[GroupVersion, Priority] = frozendict()
+    remote: Mapping[GroupVersion, list[Object] | None] = frozendict()
 
 
 _NO_API_SERVICES: Final = ApiServiceIndex()

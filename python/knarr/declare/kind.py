@@ -3,7 +3,6 @@
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
-from types import MappingProxyType
 from typing import Any, Literal
 
 from knarr.declare.columns import AGE, NAME, Column
@@ -13,7 +12,7 @@ from knarr.declare.plugins import Plugin
 #: The default propagation policy for deleting an owner.
 Dependents = Literal["delete", "orphan", "none"]
 
-_NO_SETTINGS: Mapping[str, Any] = MappingProxyType({})
+_NO_SETTINGS: Mapping[str, Any] = frozendict()
 
 ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
 

@@ -10,6 +10,7 @@ import math
 import time
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
+from itertools import batched
 from typing import Final
 
 import aiohttp
@@ -198,8 +199,7 @@ class _Search:
                     failing = False
                     yield Notice("", "StoreAvailable", "VictoriaLogs responds again").encode()
                 changed = sorted(sent for sent, rows in batches.items() if rows != known.get(sent))
-                for index in range(0, len(changed), _BATCHES_PER_QUERY):
-                    some = changed[index : index + _BATCHES_PER_QUERY]
+                for some in batched(changed, _BATCHES_PER_QUERY, strict=False):
                     extra_filter = f"knarr.sent:>={some[0]} knarr.sent:in({','.join(map(str, some))})"
                     async with aclosing(
                         self._client.pages(*self._time_range(polled - _LATENESS_MAX), extra_filter=extra_filter)

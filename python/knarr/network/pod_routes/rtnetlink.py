@@ -9,6 +9,7 @@ import socket
 import struct
 import weakref
 from collections.abc import Iterator, Sequence
+from itertools import batched
 from typing import NamedTuple
 
 from knarr.network.family import IPV4, Family, family_of
@@ -162,8 +163,7 @@ def write(changes: Sequence[Change[str]], tunnel: int, keep_foreign: bool = Fals
     """
     errors = []
     with connect() as kernel:
-        for first in range(0, len(changes), REQUESTS_PER_SEND):
-            batch = changes[first : first + REQUESTS_PER_SEND]
+        for batch in batched(changes, REQUESTS_PER_SEND, strict=False):
             kernel.send(b"".join(_encode_request(change, tunnel, keep_foreign) for change in batch))
             for change, number in zip(batch, _read_acknowledgements(kernel, len(batch)), strict=True):
                 if number and number not in ((errno.ESRCH, errno.ENOENT) if change.after is None else (errno.EEXIST,)):
