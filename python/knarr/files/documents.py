@@ -13,6 +13,7 @@ from typing import Any, Final
 from knarr.files.field_paths import format_path
 from knarr.files.odd_spaces import find_odd_space
 from knarr.kits.system.presence import descendants, is_file
+from knarr.kits.text.decoding import decode_text
 lazy from knarr.codec import CodecError, JsonError, YamlError, json_loads, yaml_load_all, yaml_nodes
 lazy from knarr.files.limits import Budget, check_json_size, naming_limits
 
@@ -27,12 +28,9 @@ FieldPath = tuple[str | int, ...]
 
 
 def to_utf8(data: bytes | str) -> bytes:
-    """Convert text to UTF-8 without a byte order mark. Windows PowerShell's `>` writes UTF-16."""
-    if isinstance(data, str):
-        data = data.encode(errors="surrogateescape")
-    elif data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        data = data.decode("utf-16", errors="replace").encode()
-    return data.removeprefix(codecs.BOM_UTF8)
+    """The text as UTF-8 without a byte order mark, for the core's parsers. Invalid bytes stay."""
+    text = data.removeprefix("\N{BYTE ORDER MARK}") if isinstance(data, str) else decode_text(data, "surrogateescape")
+    return text.encode(errors="surrogateescape")
 
 
 def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces: bool = False) -> Iterator[Any]:

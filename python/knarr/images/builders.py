@@ -28,6 +28,7 @@ from knarr.images import base_images, buildah, builder_copies
 from knarr.images.loading import list_images, load, require_image_store, save_archive, translate_errors
 from knarr.images.users import repository_of
 from knarr.kits.system.bounded_read import read_file, read_stdin
+from knarr.kits.text.decoding import decode_text
 from knarr.kits.text.image_references import is_reference
 from knarr.kits.text.printing import echo
 
@@ -123,7 +124,7 @@ def _prepared(config: Config, builder: tuple[str, ...], recipe: Recipe, say: Say
             (scratch / "stdin").write_bytes(read_stdin())
             recipe = recipe._replace(file=str(scratch / "stdin"))
         arguments = recipe.command_line()
-        dockerfile = read_file(arguments[0].removeprefix("--file=")).decode("utf-8-sig", errors="replace")
+        dockerfile = decode_text(read_file(arguments[0].removeprefix("--file=")), "replace")
         given = [f"{each}={os.environ[each]}" if each in os.environ else each for each in recipe.arguments]
         loaded = base_images.supply(config, builder, base_images.base_names(dockerfile, given), scratch, say)
         if loaded and "--pull" in recipe.flags:

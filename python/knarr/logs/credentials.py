@@ -6,6 +6,7 @@ import ssl
 
 from knarr.kits.crypto.tls import client_context
 from knarr.kits.system.bounded_read import read_file
+from knarr.kits.text.decoding import decode_text
 from knarr.logs.settings import LogEndpoint
 
 FILE_BYTES_MAX = 1 << 16
@@ -73,7 +74,7 @@ def read_lines(option: str, path: str) -> list[tuple[int, str]]:
     if not path:
         return []
     try:
-        text = read_file(path, FILE_BYTES_MAX).decode("utf-8-sig")
+        text = decode_text(read_file(path, FILE_BYTES_MAX))
     except (OSError, UnicodeDecodeError) as cause:
         raise unusable_file_error(f"{option} {path}", cause, "UTF-8 text") from None
     return [(number, line) for number, line in enumerate(re.split("\r\n?|\n", text), 1) if line.strip()]

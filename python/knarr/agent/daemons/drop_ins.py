@@ -5,7 +5,6 @@ Sources: containerd's plugins/cri/*/plugin.go for format 3, and serviceMigrate i
 format 4; NVIDIA's container toolkit; kata-deploy.
 """
 
-import codecs
 import json
 import os
 import re
@@ -17,6 +16,7 @@ from typing import Any
 from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.paths import find_program
 from knarr.kits.system.presence import glob, is_file
+from knarr.kits.text.decoding import decode_text
 
 Table = dict[str, Any]
 Key = tuple[str, ...]
@@ -78,8 +78,7 @@ def read(path: Path) -> str:
     """Return a drop-in's text. Raises OSError, ValueError."""
     if not is_file(path):
         raise ValueError("it is not a regular file")
-    data = read_file(path)
-    return data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+    return decode_text(read_file(path))
 
 
 def parse(text: str) -> dict[Key, Any]:

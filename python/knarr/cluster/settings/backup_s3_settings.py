@@ -15,6 +15,7 @@ lazy from importlib.util import find_spec
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.host_config import S3, Config
 from knarr.kits.system.bounded_read import read_file
+from knarr.kits.text.decoding import decode_text
 
 FIELDS: Final = tuple(each.field for each in S3)
 REQUIREMENT: Final = "obstore>=0.12.1,<0.13"  # The same requirement as for the extra `s3` in pyproject.toml.
@@ -125,7 +126,7 @@ def _read_keys(path: str) -> list[str]:
     flag, parser = "--snapshot-s3-credentials", configparser.ConfigParser(interpolation=None)
     hint = f"write the lines `[default]`, `{KEY_NAMES[0]} = ...` and `{KEY_NAMES[1]} = ...`"
     try:
-        parser.read_string(_read(flag, path).decode("utf-8-sig"))
+        parser.read_string(decode_text(_read(flag, path)))
     except configparser.Error, UnicodeDecodeError:
         raise Refusal(f"{flag} {path} is not a credentials file", hint) from None
     profile = parser.sections()[0] if len(parser.sections()) == 1 else "default"

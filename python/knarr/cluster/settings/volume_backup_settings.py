@@ -12,6 +12,7 @@ from knarr.cluster.settings import backup_s3_settings
 from knarr.cluster.settings.host_config import DEFAULTS, Config
 from knarr.cluster.settings.unchecked import as_config
 from knarr.kits.system.bounded_read import read_file
+from knarr.kits.text.decoding import decode_text
 
 PLACE_FIELDS: Final = ("volume_backup_dir", "volume_backup_password_file")
 POLICY_FIELDS: Final = tuple(
@@ -74,7 +75,7 @@ def read_password_file(path: str) -> str:
 def parse_password(text: bytes, source: str) -> str:
     """Like restic, this ignores white space around the password. Raises Refusal."""
     with suppress(UnicodeDecodeError):
-        password = text.decode("utf-8-sig").strip()
+        password = decode_text(text).strip()
         if password and "\0" not in password:
             return password
     raise Refusal(f"{source} has no password", "write one into it, as text in UTF-8")

@@ -16,8 +16,8 @@ from typing import Any, Final
 from knarr.client.errors import ApiError, Invalid, NotFound
 from knarr.codec import CodecError, YamlError, yaml_load_all
 from knarr.files.documents import documents as read_documents
-from knarr.files.documents import to_utf8
 from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file
+from knarr.kits.text.decoding import decode_text
 from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.errors import CommandError, Exit, join_messages
 from knarr.kubectl.flags import Flag
@@ -191,4 +191,4 @@ def _launch_editor(session: Session, text: str, suffix: str) -> tuple[str, Path]
     except subprocess.CalledProcessError:
         raise CommandError(f'there was a problem with the editor "{command}"') from None
     path = Path(file.name)
-    return to_utf8(read_file(path, LARGE_FILE_BYTES_MAX)).decode(errors="replace").replace("\r\n", "\n"), path
+    return decode_text(read_file(path, LARGE_FILE_BYTES_MAX), "replace").replace("\r\n", "\n"), path
