@@ -3,11 +3,12 @@
 import re
 from collections.abc import Iterable, Mapping
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from yaml.nodes import Node
-from yaml.representer import Representer, SafeRepresenter
+lazy from yaml.nodes import Node
+lazy from yaml.representer import Representer, SafeRepresenter
 
 from knarr.client.errors import ApiError
 from knarr.client.errors import InputError as InputError
@@ -153,7 +154,8 @@ def _represent_error(dumper: SafeRepresenter, error: ApiError) -> Node:
     return dumper.represent_dict(status | {"message": error.message, "details": error.details})
 
 
-# PyYAML dumps an Object as a plain mapping, and an error as its Status.
-for _representer in (SafeRepresenter, Representer):
-    _representer.add_multi_representer(Object, SafeRepresenter.represent_dict)
-    _representer.add_multi_representer(ApiError, _represent_error)
+# PyYAML, if it is installed, dumps an Object as a plain mapping, and an error as its Status.
+if find_spec("yaml"):
+    for _representer in (SafeRepresenter, Representer):
+        _representer.add_multi_representer(Object, SafeRepresenter.represent_dict)
+        _representer.add_multi_representer(ApiError, _represent_error)

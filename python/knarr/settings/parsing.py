@@ -6,10 +6,10 @@ import time
 from collections.abc import Iterable
 
 from knarr.cluster.refusal import Refusal
-from knarr.kits.crypto import age_keys
 from knarr.settings.k3s_settings import PART_HINTS
 from knarr.settings.node_settings import duration_seconds, is_quantity
 lazy from knarr.kits.cron import Schedule
+lazy from knarr.kits.crypto import age
 
 DNS_1123_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 PIDS_MAX = 1 << 22  # the kernel rejects a higher limit
@@ -85,12 +85,10 @@ def parse_schedule(text: str) -> Schedule:
 
 def check_recipients(recipients: Iterable[str]) -> None:
     for recipient in recipients:
-        try:
-            age_keys.parse_recipient(recipient)
-        except ValueError:
+        if not age.is_recipient(recipient):
             shown = f"{recipient!r} is not a public key of age"
             shown = "has a private key" if "AGE-SECRET" in recipient.upper() else shown
-            raise Refusal(f"--snapshot-recipients {shown}", "use the age1... of `knarr snapshot keygen`") from None
+            raise Refusal(f"--snapshot-recipients {shown}", "use the age1... of `knarr snapshot keygen`")
 
 
 def check_store_quota(text: str) -> None:

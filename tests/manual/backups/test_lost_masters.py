@@ -14,7 +14,7 @@ import pytest
 from knarr.agent.daemons.containerd import import_images
 from knarr.cluster.backup import backup_state
 from knarr.cluster.config import load
-from knarr.kits.crypto import age, age_keys
+from knarr.kits.crypto import age
 
 from tests.support.clusters import KNARR, eventually, logs, run
 from tests.support.etcds import etcd
@@ -103,7 +103,7 @@ def test_old_nodes_return_with_their_pods(tmp_path: Path, images: Path, store: s
         assert tasks.items() <= node.tasks().items()
 
 
-@pytest.mark.parametrize("size", [0, 1, age.CHUNK_BYTES, 3 * age.CHUNK_BYTES + 1])
+@pytest.mark.parametrize("size", [0, 1, 64 << 10, (192 << 10) + 1])
 def test_the_program_age_reads_and_writes_the_same_files(tmp_path: Path, size: int) -> None:
     def output(*command: str | Path, given: bytes = b"") -> bytes:
         return subprocess.run(command, input=given, capture_output=True, check=True).stdout
@@ -115,9 +115,8 @@ def test_the_program_age_reads_and_writes_the_same_files(tmp_path: Path, size: i
         output("age-keygen", "-o", key)
     recipient = output("age-keygen", "-y", key).decode().strip()
     file = io.BytesIO()
-    writer = age.Writer(file, [age.recipient_of(age.new_identity()), age_keys.parse_recipient(recipient)])
-    writer.write(content)
-    writer.finish()
+    age.encrypt(lambda plain: plain.write(content), file, [age.recipient_of(age.new_identity()), recipient])
     assert output("age", "--decrypt", "--identity", key, given=file.getvalue()) == content
     encrypted = output("age", "--recipient", recipient, given=content)
-    assert age.Reader(io.BytesIO(encrypted), age_keys.parse_identities(key.read_text())).read() == content
+    with age.decrypted(io.BytesIO(encrypted), age.parse_identities(key.read_text())) as plain:
+        assert plain.read() == content

@@ -18,7 +18,7 @@ from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_settings
 from knarr.conventions.faults import host_ref
-from knarr.kits.crypto import age, age_keys
+from knarr.kits.crypto import age
 from knarr.status import backup_status
 
 from tests.support.clusters import eventually, run
@@ -26,8 +26,9 @@ from tests.support.status import first_finding
 from tests.unit.cluster import kills
 
 HOST = {"node_name": "a", "node_ip": "127.0.0.1"}
-IDENTITY = bytes(range(32))
-RECIPIENT = age_keys.format_recipient(age.recipient_of(IDENTITY))
+IDENTITY = "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG"  # the bytes 0 to 31
+RECIPIENT = age.recipient_of(IDENTITY)
+CHUNK_BYTES = 64 << 10
 
 
 @pytest.fixture(scope="module")
@@ -51,7 +52,7 @@ def config(tmp_path: Path, store_file: Path, monkeypatch: pytest.MonkeyPatch) ->
     return made
 
 
-def restore(file: Path, directory: Path, *identities: bytes, **given) -> Config:
+def restore(file: Path, directory: Path, *identities: str, **given) -> Config:
     restore_snapshot(str(directory), file, HOST | given, print, identities, take_over=True)
     return load(str(directory))
 
@@ -191,8 +192,8 @@ def test_when_the_next_backup_is_due(config: Config, schedule: str, last: int | 
         ({"snapshot_schedule_cron": "daily"}, "'daily' is invalid"),
         ({"snapshot_schedule_cron": "0 0 30 2 *"}, "never comes"),
         ({"snapshot_recipients": (RECIPIENT[:-1],)}, "is not a public key"),
-        ({"snapshot_recipients": (age_keys.format_recipient(bytes(32)),)}, "is not a public key"),
-        ({"snapshot_recipients": (age_keys.format_identity(IDENTITY),)}, "recipients has a private key$"),
+        ({"snapshot_recipients": (age.ZERO_RECIPIENT,)}, "is not a public key"),
+        ({"snapshot_recipients": (IDENTITY,)}, "recipients has a private key$"),
         ({"snapshot_dir": "/mnt", "role": "node"}, "is for masters"),
     ],
 )
@@ -334,16 +335,29 @@ def test_backups_can_be_switched_off(config: Config) -> None:
     assert backup_status.lines(backup_status.status(config))[0] == "backup      none yet (not scheduled)"
 
 
-@pytest.mark.parametrize("size", [0, 1, age.CHUNK_BYTES, age.CHUNK_BYTES + 1, 2 * age.CHUNK_BYTES])
+def decrypt(data: bytes) -> bytes:
+    with age.decrypted(io.BytesIO(data), [IDENTITY]) as plain:
+        return plain.read()
+
+
+@pytest.mark.parametrize("size", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 8 * CHUNK_BYTES])
 def test_age_notices_a_missing_last_chunk(size: int) -> None:
     file = io.BytesIO()
-    writer = age.Writer(file, [age.recipient_of(IDENTITY)])
-    writer.write(bytes(size))
-    writer.finish()
-    assert age.Reader(io.BytesIO(file.getvalue()), [IDENTITY]).read() == bytes(size)
-    last = (size - 1) % age.CHUNK_BYTES + 17 if size else 16
+    age.encrypt(lambda plain: plain.write(bytes(size)), file, [RECIPIENT])
+    assert decrypt(file.getvalue()) == bytes(size)
+    last = (size - 1) % CHUNK_BYTES + 17 if size else 16
     with pytest.raises(age.DamagedFile):
-        age.Reader(io.BytesIO(file.getvalue()[:-last]), [IDENTITY]).read()
+        decrypt(file.getvalue()[:-last])
+
+
+@pytest.mark.parametrize("size", [1, 8 * CHUNK_BYTES])
+def test_age_reports_a_full_disk(size: int) -> None:
+    with open("/dev/full", "wb", buffering=0) as full, pytest.raises(OSError, match="No space left"):
+        age.encrypt(lambda plain: plain.write(bytes(size)), full, [RECIPIENT])
+
+
+def test_age_opens_a_file_of_release_0_6() -> None:
+    assert decrypt(Path(__file__).with_name("written_by_0.6.age").read_bytes()) == bytes(CHUNK_BYTES + 1)
 
 
 def test_a_restore_is_logged(config: Config, tmp_path: Path) -> None:

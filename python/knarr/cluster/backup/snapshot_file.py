@@ -12,13 +12,15 @@ import os
 import tarfile
 import zlib
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Final, NotRequired, TypedDict, cast
 
 from knarr.cluster import identity
 from knarr.cluster.refusal import Refusal
-from knarr.kits.crypto import age, age_keys
+from knarr.kits.crypto import age
+from knarr.kits.text.decoding import decode_text
 lazy from knarr import _core
 
 ABOUT: Final = "about.json"
@@ -55,37 +57,40 @@ class SnapshotContents:
         return self.about["settings"].get("cluster_id") or identity.id_of_authority(self.files["pki/ca.crt"])
 
 
-def write(out: IO[bytes], about: About, files: Mapping[str, bytes], store: Path, recipients: Sequence[bytes]) -> None:
+def write(out: IO[bytes], about: About, files: Mapping[str, bytes], store: Path, recipients: Sequence[str]) -> None:
     """Write the archive, encrypted if there are recipients. Raises OSError."""
     members = {ABOUT: json.dumps({**about, "checksums": True}, indent=1).encode(), **files}
     digests = {name: hashlib.sha256(content).hexdigest() for name, content in members.items()}
-    encrypted = age.Writer(out, recipients) if recipients else None
-    with store.open("rb") as data, tarfile.open(fileobj=cast(IO[bytes], encrypted or out), mode="w|") as archive:
 
-        def add(name: str, content: IO[bytes], size: int) -> None:
-            head = tarfile.TarInfo(name)
-            head.size, head.mode = size, 0o600
-            archive.addfile(head, content)
+    def write_archive(plain: IO[bytes]) -> None:
+        with store.open("rb") as data, tarfile.open(fileobj=plain, mode="w|") as archive:
+            digests[STORE] = hashlib.file_digest(data, "sha256").hexdigest()
+            members[SUMS] = _format_checksums(digests)
+            for name, content in members.items():
+                _add_member(archive, name, io.BytesIO(content), len(content))
+            data.seek(0)
+            _add_member(archive, STORE, data, store.stat().st_size)
 
-        digests[STORE] = hashlib.file_digest(data, "sha256").hexdigest()
-        members[SUMS] = _format_checksums(digests)
-        for name, content in members.items():
-            add(name, io.BytesIO(content), len(content))
-        data.seek(0)
-        add(STORE, data, store.stat().st_size)
-    if encrypted is not None:
-        encrypted.finish()
+    if recipients:
+        age.encrypt(write_archive, out, recipients)
+    else:
+        write_archive(out)
 
 
-def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None) -> SnapshotContents:
+def _add_member(archive: tarfile.TarFile, name: str, content: IO[bytes], size: int) -> None:
+    head = tarfile.TarInfo(name)
+    head.size, head.mode = size, 0o600
+    archive.addfile(head, content)
+
+
+def read(file: Path, identities: Sequence[str] = (), store: Path | None = None) -> SnapshotContents:
     """Read the whole file, and compare its checksums. store: where to write the store's data. Raises Refusal,
     OSError."""
     files: dict[str, bytes] = {}
     digests: dict[str, str] = {}
     size = 0
     try:
-        with file.open("rb") as raw:
-            plain = _decrypt(file, raw, identities)
+        with file.open("rb") as raw, _decrypt(file, raw, identities) as plain:
             with tarfile.open(fileobj=plain, mode="r|*") as archive:
                 for member in archive:
                     content = archive.extractfile(member) if member.isfile() else None
@@ -94,8 +99,10 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
                     elif content is not None and member.size <= MEMBER_BYTES_MAX:
                         files[member.name] = content.read()
                         digests[member.name] = hashlib.sha256(files[member.name]).hexdigest()
-            if len(plain.read(MEMBER_BYTES_MAX)) == MEMBER_BYTES_MAX:  # Reading to the end authenticates the file.
+            if len(plain.read(MEMBER_BYTES_MAX)) == MEMBER_BYTES_MAX:
                 raise tarfile.ReadError("data follows the end of the archive")
+    except age.NoMatchingKey:
+        raise Refusal(f"{file} was encrypted for another key", "name that key's file with --identity") from None
     except age.DamagedFile as cause:
         raise damaged_snapshot_error(file, str(cause)) from None
     except (tarfile.TarError, zlib.error, EOFError) as cause:
@@ -116,15 +123,14 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
     return SnapshotContents(about | {"bytes": size}, files)
 
 
-def read_identities(file: Path | None) -> list[bytes]:
+def read_identities(file: Path | None) -> list[str]:
     """The private keys in the file of --identity. Raises Refusal, OSError."""
     if file is None:
         return []
     with file.open("rb") as opened:
         content = opened.read(1 << 20)
-    encoding = "utf-16" if content.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
     try:
-        return age_keys.parse_identities(content.decode(encoding, errors="replace"))
+        return age.parse_identities(decode_text(content, "replace"))
     except ValueError as cause:
         raise Refusal(f"{file}, {cause}", "name a file from `knarr snapshot keygen` or `age-keygen`") from None
 
@@ -137,15 +143,12 @@ def _format_error(file: Path, why: str) -> Refusal:
     return Refusal(f"{file} is not a snapshot{why}", "name a file from `knarr snapshot save`")
 
 
-def _decrypt(file: Path, raw: io.BufferedReader, identities: Sequence[bytes]) -> IO[bytes]:
+def _decrypt(file: Path, raw: io.BufferedReader, identities: Sequence[str]) -> AbstractContextManager[IO[bytes]]:
     if not raw.peek(len(age.MAGIC)).startswith(age.MAGIC):
-        return raw
+        return nullcontext(raw)
     if not identities:
         raise Refusal(f"{file} is encrypted", "name the file with its private key: --identity FILE")
-    try:
-        return io.BufferedReader(age.Reader(raw, identities))
-    except age.NoMatchingKey:
-        raise Refusal(f"{file} was encrypted for another key", "name that key's file with --identity") from None
+    return age.decrypted(raw, identities)
 
 
 def _copy_and_hash(content: IO[bytes], to: Path | None) -> str:

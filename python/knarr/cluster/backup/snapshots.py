@@ -31,7 +31,7 @@ from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_settings, security, synced
 from knarr.cluster.supervision.processes import role_process
 from knarr.cluster.waiting import wait_until
-from knarr.kits.crypto import age, age_keys
+from knarr.kits.crypto import age
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory, sync_directory
 from knarr.kits.system.presence import exists, glob, is_dir
@@ -83,7 +83,7 @@ def write_verified_temp(config: Config, file: Path) -> Iterator[About]:
     """Write and verify a snapshot at the temporary path of `file`, and yield its description. The caller holds
     `lock_scratch`, and may then call `publish_temp_file`. Raises Refusal, OSError."""
     draft = temp_path_of(file)
-    recipients = [age_keys.parse_recipient(each) for each in config.snapshot_recipients]
+    recipients = config.snapshot_recipients
     # The master lacks the administrator's private keys, so it verifies the file with a throwaway key.
     identities = [age.new_identity()] if recipients else []
     try:
@@ -172,12 +172,12 @@ def await_store_file(config: Config, data: Path) -> None:
     wait_until("the snapshot", pending, deadline, hint)
 
 
-def status(file: Path, identities: Sequence[bytes] = ()) -> Description:
+def status(file: Path, identities: Sequence[str] = ()) -> Description:
     """The description in a snapshot: clusterId, taken, by, masters, settings, bytes. Raises Refusal, OSError."""
     return _describe(snapshot_file.read(file, identities))
 
 
-def verify(file: Path, identities: Sequence[bytes] = ()) -> Description:
+def verify(file: Path, identities: Sequence[str] = ()) -> Description:
     """Restore a snapshot into a temporary directory, and return its description. Raises Refusal, OSError."""
     with tempfile.TemporaryDirectory(prefix="knarr-verify-") as scratch:
         return _describe(trial_restore(file, identities, Path(scratch)))
@@ -187,7 +187,7 @@ def _describe(contents: SnapshotContents) -> Description:
     return {"clusterId": contents.cluster_id, **contents.about}
 
 
-def trial_restore(file: Path, identities: Sequence[bytes], scratch: Path) -> SnapshotContents:
+def trial_restore(file: Path, identities: Sequence[str], scratch: Path) -> SnapshotContents:
     contents = snapshot_file.read(file, identities, scratch / "data")
     create_store(file, scratch / "store", scratch / "data", "trial", "127.0.0.1:1", 0)
     return contents
@@ -196,13 +196,13 @@ def trial_restore(file: Path, identities: Sequence[bytes], scratch: Path) -> Sna
 def create_key(file: Path) -> str:
     """Write a new private key, as `age-keygen` does. Returns its public key. Raises Refusal, OSError."""
     private_key = age.new_identity()
-    recipient = age_keys.format_recipient(age.recipient_of(private_key))
+    recipient = age.recipient_of(private_key)
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:
         raise Refusal(f"{file} exists", "name a new file") from None
     with os.fdopen(descriptor, "w") as out:
-        out.write(f"# public key: {recipient}\n{age_keys.format_identity(private_key)}\n")
+        out.write(f"# public key: {recipient}\n{private_key}\n")
         out.flush()
         os.fsync(descriptor)
     sync_directory(file.parent)

@@ -56,7 +56,7 @@ def restore_snapshot(
     file: Path,
     given: Mapping[str, Any],
     say: Say,
-    identities: Sequence[bytes] = (),
+    identities: Sequence[str] = (),
     *,
     replace_cluster: bool = False,
     as_copy: bool = False,
@@ -255,7 +255,7 @@ def report_unlisted_volumes(records: Mapping[str, Record], say: Say) -> None:
 
 
 def unpack_store(
-    config: Config, file: Path, identities: Sequence[bytes], contents: SnapshotContents, scratch: Path
+    config: Config, file: Path, identities: Sequence[str], contents: SnapshotContents, scratch: Path
 ) -> str:
     """Create the new store in `scratch`, before anything is replaced. Returns its group's id. Raises Refusal."""
     shutil.rmtree(scratch, ignore_errors=True)

@@ -50,7 +50,7 @@ async def test_a_response_may_be_padded_split_and_mixed_with_other_frames():
 async def test_a_long_request_is_split_and_a_long_body_is_cut():
     frames = frame(HEADERS, END_HEADERS, OK), frame(DATA, 0, b"1234567")
     response, [request] = await exchange(*frames, headers=[("Connection", "close"), ("X-Long", "v" * 20_000)])
-    first = request.removeprefix(http2.PREFACE)[21:]
+    first = request.removeprefix(http2.PREFACE)[15:]
     second = first[9 + http2.FRAME_BYTES_MAX :]
     assert (tuple(first[3:5]), tuple(second[3:5])) == ((HEADERS, END_STREAM), (CONTINUATION, END_HEADERS))
     assert b"x-long\x7f\xa1\x9b\x01v" in request and b"close" not in request and response == (200, b"", b"12345")
@@ -62,9 +62,9 @@ async def test_a_long_request_is_split_and_a_long_body_is_cut():
         (frame(DATA, 0, b"x"), "data before its headers"),
         (frame(HEADERS, END_HEADERS, b"\x08\x0220"), "no valid status"),
         (frame(HEADERS, END_HEADERS, b"\x08\x03abc"), "no valid status"),
-        (frame(HEADERS, END_HEADERS, b"\x08"), "truncated"),
-        (frame(HEADERS, END_HEADERS, b"\xff" * 9), "too large"),
-        (frame(HEADERS, END_HEADERS, b"\x08\x84\xff\xff\xff\xff"), "not ASCII"),
+        (frame(HEADERS, END_HEADERS, b"\x08"), "invalid"),
+        (frame(HEADERS, END_HEADERS, b"\xff" * 9), "invalid"),
+        (frame(HEADERS, END_HEADERS, b"\x08\x84\xff\xff\xff\xff"), "invalid"),
         (frame(http2.RST_STREAM, 0, struct.pack(">I", 7)), "error code 7"),
         (frame(http2.GOAWAY, 0, struct.pack(">II", 0, 11), 0), "error code 11"),
     ],
