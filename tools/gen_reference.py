@@ -35,7 +35,10 @@ command line."""
 
 SETTINGS_INTRODUCTION = """\
 Except for `--config`, each flag is also a key of the [configuration file](../operating/configuration.md),
-without the dashes."""
+without the dashes. Each `host` or `master` has its own value of a setting with that scope. The other scopes are
+[`cluster`](../operating/configuration.md#settings-of-the-cluster),
+[`security`](../operating/configuration.md#security-settings) and
+[`synced`](../operating/configuration.md#settings-that-spread)."""
 
 KUBECTL_INTRODUCTION = """\
 These commands work with any Kubernetes cluster; see [the command line](../guides/kubectl.md). `knarr COMMAND --help`
@@ -119,8 +122,11 @@ def commands_page() -> str:
             blocks.append(table(["flag", "meaning"], options.values()))
         if takes:
             blocks.append(f"{'Also takes' if options else 'Takes'} {' and '.join(takes)}.")
-    rows = [shared[flag] for flag in (*DATA_DIR_FLAGS, *HOST_FLAGS)]
-    return page("Commands and flags", [*blocks, "## Settings", SETTINGS_INTRODUCTION, table(["flag", "meaning"], rows)])
+    scopes = dict.fromkeys(DATA_DIR_FLAGS, "host") | {f"--{each.key}": each.scope for each in host_config.HOST}
+    settings = table(
+        ["flag", "scope", "meaning"], ([shared[flag][0], scopes[flag], shared[flag][1]] for flag in scopes)
+    )
+    return page("Commands and flags", [*blocks, "## Settings", SETTINGS_INTRODUCTION, settings])
 
 
 def kubectl_flag(flag: Flag) -> str:

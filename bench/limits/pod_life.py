@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 from knarr.agent import AgentConfig
-from knarr.agent.config import CRASH_BACKOFF_MAX
 from knarr.agent.events import NodeRecorder
 from knarr.agent.images.pull import ImagePuller
 from knarr.agent.log_store.collector import LogCollector
@@ -28,6 +27,7 @@ from knarr.agent.runtime import ContainerSpec, SandboxSpec, cri
 from knarr.agent.runtime.hollow import HollowRuntime
 from knarr.client import NotFound
 from knarr.kits.shares import FairRate
+from knarr.settings.declarations import Settings
 from knarr.volumes.disk.local_volumes import LocalVolumes
 
 from bench.limits.api import Object, encode
@@ -125,7 +125,7 @@ async def _live(life: Life, text: bytes, api: Any, directory: Path) -> None:
         logs=LogCollector(AgentConfig(kubeconfig=directory, node_name="n", node_ip="", data_dir=directory)),
         pools=pools,
         mounts=False,
-        backoff_max=CRASH_BACKOFF_MAX,
+        backoff_max=Settings().max_container_restart_period,
     )
     worker = Worker(shared, json.loads(text))
     admit(worker.pod, {"metadata": {"name": "n"}, "status": {"allocatable": ALLOCATABLE}}, [worker.demands])

@@ -10,18 +10,19 @@ from knarr.kits.system.directory_probe import Directory
 from knarr.kits.system.paths import short_id
 from knarr.logs.settings import LogSettings
 from knarr.network.virtual.pool import VirtualConfig
+from knarr.settings.declarations import Settings
 
 from .forwarder import Forwarder
 
 SHUTDOWN_SIGNAL = signal.SIGUSR1
 """Tells the agent that the host shuts down: it stops its pods and exits."""
-CRASH_BACKOFF_MAX = 300
 
 
 @dataclass(frozen=True, kw_only=True)
 class AgentConfig:
-    """The settings of one node."""
+    """The settings of one node, and the files and addresses that its host gives it."""
 
+    settings: Settings = field(default_factory=Settings)  # A new setting needs no field of its own here.
     kubeconfig: Path  # The kubeconfig's user is system:node:NODE_NAME.
     node_name: str
     node_ip: str
@@ -31,8 +32,6 @@ class AgentConfig:
     docker_endpoint: str = ""  # "unix:///path", or "" for Docker's default
     sandbox_image: str = "knarr.dev/pause:1"
     cluster_dns: tuple[str, ...] = ()  # the nameservers of ClusterFirst pods
-    cluster_domain: str = "cluster.local"
-    cluster_cidr: str = "10.244.0.0/16"
     pod_cidr: str = ""  # This range overrides the Node's spec.podCIDR.
     bridge: str = "knarr0"
     cni_bin_dirs: tuple[str, ...] = ("/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni")
@@ -48,7 +47,6 @@ class AgentConfig:
     renewal_failures: Path | None = None  # a file with the number of failed certificate renewals
     labels: Mapping[str, str] = field(default_factory=dict)  # The labels are set at every start.
     taints: Sequence[Mapping[str, str]] = ()  # The taints are set only on a new Node.
-    max_pods: int = 110
     system_reserved_memory: int = 100 << 20  # withheld from pods, unless eviction_hard sets memory.available
     resolv_conf: Path = Path("/etc/resolv.conf")
     dns_stub_domains: Mapping[str, Sequence[tuple[str, int]]] = field(default_factory=dict)
@@ -57,11 +55,6 @@ class AgentConfig:
     allowed_unsafe_sysctls: tuple[str, ...] = ()
     eviction_hard: Mapping[str, str] | None = None  # thresholds by eviction signal; None for the defaults
     host_paths: bool = False  # whether to provide /var/lib/kubelet and the like; see kubelet_directories.py
-    system_reserved: Mapping[str, str] = field(default_factory=dict)  # quantities that pods cannot request
-    pod_max_pids: int | None = None  # With None, only the namespace's share of process ids limits a pod.
-    max_container_restart_period: int = CRASH_BACKOFF_MAX  # the longest back-off, in seconds
-    pod_routing: str = "auto"  # "auto" tunnels only between subnets, and "vxlan" always does.
-    obeys_ufw: bool = True  # whether ufw's rules apply to node ports, load balancers and hostPorts
     proxy_kubeconfig: Path | None = None  # None turns off the service proxy, DNS, routes and policies.
     dns_address: str = ""  # the Service address at which this node answers DNS queries
     api_address: str = ""  # the address of the Service `kubernetes`
@@ -70,13 +63,8 @@ class AgentConfig:
     cluster_servers: tuple[tuple[str, int], ...] = ()  # reserved (host, port) pairs of other hosts; "" means every host
     logs: LogSettings | None = None  # None turns off the log store.
     own_logs: Mapping[str, Path] = field(default_factory=dict)  # log files of knarr's processes, by name
-    external_cloud: bool = False  # whether a cloud controller sets the Node's addresses
-    provider_id: str = ""
-    disabled: frozenset[str] = frozenset()  # the built-in parts that are off, as in the setting `disable`
     volumes_path: Path | None = None  # an existing directory for new `local-path` volumes
-    volume_bin_seconds: float = 3 * 86400  # how long deleted volumes stay in the bin
     node_ipv6: str = ""  # the node's second address in a cluster with IPv6; "" detects it
-    routed_cidrs: tuple[str, ...] = ()  # pod ranges that are routed to the nodes, and so are not masqueraded
     directories: tuple[Directory, ...] = ()  # the directories that this host writes to; the agent reports their faults
     shared_settings: Mapping[str, str] = field(default_factory=dict)  # see conventions/shared_settings.py
     # This host's forwarder to the masters. It is the server in both `kubeconfig` and `proxy_kubeconfig`.
@@ -96,7 +84,7 @@ class AgentConfig:
     @property
     def builtin_network(self) -> bool:
         """Whether this agent connects pods with its own bridge, instead of leaving that to an add-on."""
-        return self.own_network and "pod-network" not in self.disabled
+        return self.own_network and "pod-network" not in self.settings.disable
 
     @property
     def cni_dir(self) -> Path:

@@ -55,7 +55,7 @@ async def serve(
 async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: Sequence[CompanionTask]) -> None:
     await agent.serve(companions)
     # Without the built-in pod network, do not wait: Ready then depends on an add-on, which needs a running cluster.
-    if "pod-network" not in agent.config.disabled:
+    if "pod-network" not in agent.config.settings.disable:
         await agent.node.ready.wait()
     if on_ready is not None:
         on_ready()

@@ -49,6 +49,7 @@ class RouteContext:
         self.pki_dir = options.pki_dir or None
         self.address = options.address
         self.settings = options.settings
+        self.host_settings = options.host_settings  # The server replaces it when a synced setting changes.
         self.shares = options.shares
         self.logs = options.logs
         self.log_nodes: NodeList | None = None  # Loaded at the first search in an external log store.

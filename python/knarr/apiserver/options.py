@@ -12,6 +12,7 @@ from knarr.conventions.ipv6 import Ipv6Ranges
 from knarr.kits import log_format
 from knarr.kits.objects import Object
 from knarr.logs.settings import LogSettings
+from knarr.settings.declarations import Settings
 
 NODE_PORTS = (30000, 32767)
 
@@ -50,9 +51,9 @@ class Options:
     service_cidr: str
     pod_ranges: tuple[str, int] | None = None  # Pod network and per-node prefix length. If None, nodes get no range.
     fsync: bool = True
+    host_settings: Settings = field(default_factory=Settings)  # A new setting needs no field of its own here.
     settings: Mapping[str, Any] = field(default_factory=dict)  # Joining hosts inherit these settings.
     member: Mapping[str, Any] | None = None  # The Raft membership, for `_core.Store.open`.
-    scheduler_config: str | None = None  # The path of a KubeSchedulerConfiguration.
     etcd: Mapping[str, Any] | None = None  # The external store, for `_core.Store.connect`.
     shares: Mapping[str, Any] = field(default_factory=dict)  # The etcd settings that joining masters inherit.
     node_ports: tuple[int, int] = NODE_PORTS  # The first and the last NodePort.
@@ -60,7 +61,6 @@ class Options:
     security: Mapping[str, Any] = field(default_factory=dict, repr=False)  # Joining masters inherit these settings.
     # Masters compare `security` by these fingerprints.
     security_fingerprints: Mapping[str, str] = field(default_factory=dict)
-    encryption_file: str | None = None  # The keys of encrypted Secrets, if they are not in `pki_dir`.
     encrypt_new: bool = False  # Whether an empty store starts with encryption.
     audit: AuditOptions | None = None
     login: tuple[bytes, Sequence[str]] | None = None  # The arguments of `_core.Gateway.set_authentication`.
@@ -72,7 +72,6 @@ class Options:
     host: HostHooks = field(default_factory=HostHooks)
     issuers: Sequence[str] = ()  # The accepted issuers of ServiceAccount tokens. New tokens name the first.
     audiences: Sequence[str] = ()  # The audiences of the API; by default, the first issuer.
-    jwks_uri: str = ""  # The public address of the tokens' keys; by default, below the issuer.
     controllers_in_process: bool = False
     flags: Mapping[str, str] = field(default_factory=dict)  # What /flagz shows.
     disabled_plugins: Sequence[str] = ()  # The admission plugins that do not run.

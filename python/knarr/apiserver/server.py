@@ -4,7 +4,7 @@ import json
 import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import astuple
+from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -93,7 +93,8 @@ class ApiServer:
     ) -> None:
         options = options or Options("", "", "127.0.0.1", 0, service_cidr)
         self.issuer: str = authn.get("issuer", ISSUER)
-        self._jwks_uri = options.jwks_uri or f"{self.issuer.rstrip('/')}/openid/v1/jwks"
+        jwks_uri = options.host_settings.service_account_jwks_uri
+        self._jwks_uri = jwks_uri or f"{self.issuer.rstrip('/')}/openid/v1/jwks"
         self.admission = tuple(admission)
         ranges = _ranges(service_cidr, pod_ranges, node_ports)
         self._registry = registry = Registry(store, kinds, authn, self.admission, ranges)
@@ -148,6 +149,9 @@ class ApiServer:
     def apply_settings(self, settings: Mapping[str, Any]) -> None:
         """Use the cluster's current settings, by field."""
         self.settings = self.leading.settings = settings
+        own = self._context.host_settings
+        declared = {name: value for name, value in settings.items() if hasattr(own, name)}
+        self._context.host_settings = replace(own, **declared)
         self._context.history.switch(not self._context.is_disabled(keeper.PART))
 
     def _follow_store(self, term: int) -> None:
@@ -176,7 +180,7 @@ class ApiServer:
         kinds = encoded_kinds.load(options.host.compute(lambda: encoded_kinds.dump(admission, ranges)))
         overlaps = OverlapCheck(options.host.pod_ranges) if options.host.pod_ranges else None
         kinds = overlaps.add_to(kinds) if overlaps else kinds
-        key_file = KeyFile(Path(options.pki_dir), options.encryption_file)
+        key_file = KeyFile(Path(options.pki_dir), options.host_settings.encryption_provider_config)
         with translate_key_errors():
             key_file.load()  # Check the key file before the store is touched.
         try:
@@ -243,7 +247,7 @@ class ApiServer:
         self.aggregator.start()
         self._health.done("aggregator")
         if options.schedules:
-            self.scheduler = self._start_scheduler(options.scheduler_config)
+            self.scheduler = self._start_scheduler(options.host_settings.scheduler_config)
         pki = Path(options.pki_dir)
         for host in dict.fromkeys((options.address, "127.0.0.1")) if options.listens else ():
             try:

@@ -18,6 +18,7 @@ from knarr.conventions.ipv6 import Ipv6Ranges
 from knarr.kits import clock
 from knarr.kits.crypto.certificates import CertificateSpec
 from knarr.kits.polling import Polls
+from knarr.settings.declarations import Settings
 
 IPV6_RANGES: Final = Ipv6Ranges(services=(IPv6Network("fd00:10:96::/112"),))
 _HOST: Final = "127.0.0.1"
@@ -59,7 +60,7 @@ def write_kubeconfig(folder: Path, port: int, path: Path) -> None:
 
 def controller_settings(pki: Path) -> dict[str, Any]:
     """The controllers' settings. Nodes stay alive, however far the clock jumps."""
-    return {"node_grace_seconds": _NEVER, "signing_key": (pki / "ca.key").read_text()}
+    return {"host": Settings(node_monitor_grace_period=_NEVER), "signing_key": (pki / "ca.key").read_text()}
 
 
 def await_untainted(server: ApiServer, name: str) -> None:

@@ -47,6 +47,7 @@ from knarr.network.ufw import UfwTable
 from knarr.network.values import Warn
 from knarr.network.virtual.pool import VirtualConfig
 from knarr.network.watches import RecordEvent, Watch
+from knarr.settings.declarations import Settings
 lazy from knarr.network.virtual.node_task import PoolMember
 
 __all__ = ["LocalPod", "NetworkConfig", "NetworkError", "NodeNetwork"]
@@ -58,12 +59,10 @@ RULES_SECONDS, POLL_SECONDS = 30.0, 0.05
 class NetworkConfig:
     """The network's part of the agent's configuration."""
 
+    settings: Settings
     node_name: str
-    cluster_cidr: str
     bridge: str
     own_network: bool
-    pod_routing: str
-    cluster_domain: str
     resolv_conf: Path
     cni_dir: Path
     cni_bin_dirs: tuple[str, ...]
@@ -73,9 +72,6 @@ class NetworkConfig:
     cluster_ports: tuple[int, ...] = ()
     cluster_servers: tuple[tuple[str, int], ...] = ()
     virtual_addresses: VirtualConfig | None = None
-    disabled: frozenset[str] = frozenset()  # the built-in parts that are off
-    routed_cidrs: tuple[str, ...] = ()  # pod ranges that are not masqueraded
-    obeys_ufw: bool = True  # whether ufw's rules apply to node ports, load balancers and hostPorts
 
 
 async def _wait_until(is_ready: Callable[[], bool], problem: str) -> None:
@@ -110,7 +106,7 @@ class NodeNetwork:
         self._upstreams: UpstreamWatch | None = None
         self._kube_proxy_rules = ""
         self._dns_replacement: Key | None = None
-        names_here = bool(config.dns_address) and "dns" not in config.disabled
+        names_here = bool(config.dns_address) and "dns" not in config.settings.disable
         self._config = config
         self._pod_cidrs = pod_cidrs
         node = config.node_name
@@ -118,7 +114,7 @@ class NodeNetwork:
         tables = nft.Nft()
         self._tables = tables
         self._local = LocalPods(pods, config.cni_dir)
-        domain = config.cluster_domain
+        domain = config.settings.cluster_domain
         stub_domains = config.dns_stub_domains
         self._dns = dns.ClusterDns(domain, config.resolv_conf, address, tables, stub_domains) if address else None
         scanner = HostScanner(config.cluster_ports, config.cluster_servers, host_ports, config.own_network)
@@ -127,12 +123,12 @@ class NodeNetwork:
             record=record,
             node=node,
             nft=tables,
-            cluster_cidr=config.cluster_cidr,
+            cluster_cidr=config.settings.cluster_cidr,
             names=self._dns if names_here else None,
             answered_here=frozenset({address} if names_here else ()),
             own_node=own_node,
             scanner=scanner,
-            enabled="service-proxy" not in config.disabled,
+            enabled="service-proxy" not in config.settings.disable,
             on_synced=self._follow_dns_service,
         )
         self._own_node = own_node
@@ -143,8 +139,8 @@ class NodeNetwork:
             client,
             record,
             node,
-            config.cluster_cidr,
-            config.pod_routing == "vxlan",
+            config.settings.cluster_cidr,
+            config.settings.pod_routing == "vxlan",
             self._proxy.set_node,
             self._is_replaced,
             tables=tables,
@@ -170,26 +166,28 @@ class NodeNetwork:
             record=record,
             node=node,
             nft=tables,
-            cluster_cidr=config.cluster_cidr,
+            cluster_cidr=config.settings.cluster_cidr,
             local=self._local,
             own_network=self._uses_bridge,
-            enabled="network-policy" not in config.disabled,
+            enabled="network-policy" not in config.settings.disable,
             bridge=config.bridge,
         )
         self._connections = ConnectionShares(tables, config.bridge, self._local.pods, record, config.cluster_ports)
-        self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr, config.routed_cidrs)
-        self._link_local = LinkLocalTable(tables, config.bridge, config.cluster_cidr)
+        self._masquerade = MasqueradeTable(
+            tables, config.bridge, config.settings.cluster_cidr, config.settings.routed_cidr
+        )
+        self._link_local = LinkLocalTable(tables, config.bridge, config.settings.cluster_cidr)
         self._link_local_due = Latch()
         self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
         self._links = LinkMonitor(LINK_GROUP | ADDRESS_GROUP | ROUTE_GROUP)
         self._dual_links = LinkMonitor(LINK_GROUP | ADDRESS_GROUP | ROUTE_GROUP | IPV6_GROUPS)
         self._added_ranges: tuple[Network, ...] = ()
         self._kernel_due = Latch()
-        self.cluster_cidr = config.cluster_cidr
+        self.cluster_cidr = config.settings.cluster_cidr
         self._firewall_due = Latch()
         self._masquerading_due = Latch()
         self._firewall_matches: dict[Family, firewall.Matches] = {}
-        self._ufw_tables = {family: UfwTable(tables, family, config.obeys_ufw) for family in FAMILIES}
+        self._ufw_tables = {family: UfwTable(tables, family, config.settings.ufw == "obey") for family in FAMILIES}
         # One watch of Namespaces serves both the pod ranges and DNS. The ranges need one Namespace, and DNS needs all.
         self._names = self._dns if names_here else None
         selector = "" if names_here else f"metadata.name={pod_ranges.NAMESPACE}"
@@ -226,7 +224,7 @@ class NodeNetwork:
 
     def _usable_ranges(self) -> str:
         """The ranges of all pods. On a host without IPv6, only the IPv4 ranges."""
-        ranges = pod_ranges.combine_ranges(self._config.cluster_cidr, self._added_ranges)
+        ranges = pod_ranges.combine_ranges(self._config.settings.cluster_cidr, self._added_ranges)
         return IPV4.ranges(ranges) if IPV6.ranges(ranges) and ipv6.why_disabled() else ranges
 
     async def _configure_kernel(self) -> None:
@@ -251,7 +249,7 @@ class NodeNetwork:
         """Run until cancelled. The kernel's state stays in place, so that connections survive a restart."""
         self._remove_former_addresses()
         own_network = self._config.own_network
-        builtin = own_network and "pod-network" not in self._config.disabled
+        builtin = own_network and "pod-network" not in self._config.settings.disable
         async with asyncio.TaskGroup() as tasks:
 
             def start(name: str, run: Callable[[], Awaitable[None]], critical: bool = True) -> None:
@@ -378,11 +376,11 @@ class NodeNetwork:
         await reconcile(partial(self._configure_dns, server), dns.HINT, self._dns_due)
 
     async def _configure_dns(self, server: dns.ClusterDns) -> None:
-        if "dns" in self._config.disabled or self._dns_replacement:
+        if "dns" in self._config.settings.disable or self._dns_replacement:
             await asyncio.to_thread(server.withdraw)
             return
         self._update_dns_clients()
-        other_proxy = "service-proxy" in self._config.disabled or bool(self._kube_proxy_rules)
+        other_proxy = "service-proxy" in self._config.settings.disable or bool(self._kube_proxy_rules)
         await asyncio.to_thread(server.configure, self._pod_cidrs(), other_proxy)
 
     def _follow_dns_service(self) -> None:
@@ -396,7 +394,7 @@ class NodeNetwork:
             self._dns.set_clients({each.address: each.pod["metadata"]["namespace"] for each in self._local.pods()})
 
     async def _repair_masquerading(self) -> None:
-        if "pod-network" in self._config.disabled and not link_index(self._config.bridge):
+        if "pod-network" in self._config.settings.disable and not link_index(self._config.bridge):
             await asyncio.to_thread(self._masquerade.ensure_removed)
         elif cidrs := self._pod_cidrs():
             await asyncio.to_thread(self._masquerade.configure, cidrs)
@@ -405,7 +403,7 @@ class NodeNetwork:
                 self._masquerading_due.set()
 
     async def _guard_link_local(self) -> None:
-        is_unused = "pod-network" in self._config.disabled and not link_index(self._config.bridge)
+        is_unused = "pod-network" in self._config.settings.disable and not link_index(self._config.bridge)
         await asyncio.to_thread(self._link_local.ensure_removed if is_unused else self._link_local.configure)
 
     def _current_pods(self) -> list[Attachment]:
@@ -429,7 +427,7 @@ class NodeNetwork:
     def _is_replaced(self) -> bool:
         """Whether new pods join a pod network other than knarr's."""
         config = self._config
-        if not config.own_network or "pod-network" in config.disabled:
+        if not config.own_network or "pod-network" in config.settings.disable:
             return True
         return bool(cni_files.replacement(config.cni_dir / "net.d", config.bridge))
 
@@ -444,12 +442,12 @@ class NodeNetwork:
             self._kube_proxy_rules = others.kube_proxy_rules
             self._dns_due.set()
         config = self._config
-        messages = replacements.describe(others, config.disabled, self._enforcer.has_policies)
+        messages = replacements.describe(others, config.settings.disable, self._enforcer.has_policies)
         messages["port-guard"] = self._enforcer.describe_weakness()
         report_member_health("unenforced-policies", self, self._enforcer.describe_gap() or None)
         if config.dns_address and self._proxy.synced.is_set():
             messages["dns"] = replacements.describe_dns(
-                others, config.disabled, config.dns_address, self._dns_replacement
+                others, config.settings.disable, config.dns_address, self._dns_replacement
             )
         for part, message in messages.items():
             self._report(part, message)

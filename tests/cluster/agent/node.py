@@ -10,6 +10,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Runtime
 from knarr.agent.runtime.cri import CriRuntime
 from knarr.client import Connection
+from knarr.settings.declarations import Settings
 lazy from knarr.agent.server.handlers import StreamResponse
 
 from tests.cluster.agent.dockerd import shared
@@ -58,7 +60,7 @@ def config_for(data_dir: Path, runtime: str = "cri", **more: Any) -> AgentConfig
         node_ip="127.0.0.1",
         data_dir=data_dir,
         runtime=runtime,
-        cluster_cidr=CIDR,
+        settings=replace(more.pop("settings", Settings()), cluster_cidr=CIDR),
         bridge=f"kt{RUN % 10_000_000}",
         port=0,
         **more,

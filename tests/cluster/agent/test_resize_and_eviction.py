@@ -12,6 +12,7 @@ from knarr.agent.node.machine import measure
 from knarr.agent.node.pressure import Observation
 from knarr.agent.pods.podspec import cgroup, sidecar_limits_marker
 from knarr.agent.server.handlers import Response
+from knarr.settings.declarations import Settings
 
 from tests.cluster.agent.node import NODE, TestNode
 from tests.support.isolation import cgroups_below
@@ -110,8 +111,8 @@ async def test_a_sidecar_that_an_earlier_release_started_may_exceed_its_storage_
 
 
 async def test_a_namespace_cannot_take_all_process_ids(tmp_path: Path) -> None:
-    reserved = {"pid": str(measure(tmp_path).pids_max - 200)}
-    async with TestNode(tmp_path, system_reserved=reserved) as node:
+    settings = Settings(system_reserved=(f"pid={measure(tmp_path).pids_max - 200}",))
+    async with TestNode(tmp_path, settings=settings) as node:
         node.run("p", {"command": ["sleep", "600"]})
         await node.until_ready("p")
         [worker], cgroups = node.agent.workers.values(), node.agent.shared.cgroups
@@ -123,8 +124,8 @@ async def test_a_namespace_cannot_take_all_process_ids(tmp_path: Path) -> None:
 
 
 async def test_a_small_pool_of_process_ids_comes_under_pressure(tmp_path: Path, monkeypatch) -> None:
-    reserved = {"pid": str(measure(tmp_path).pids_max - 200)}
-    async with TestNode(tmp_path, system_reserved=reserved, eviction_hard={"pid.available": "5%"}) as node:
+    settings = Settings(system_reserved=(f"pid={measure(tmp_path).pids_max - 200}",))
+    async with TestNode(tmp_path, settings=settings, eviction_hard={"pid.available": "5%"}) as node:
         await node.agent.keeper.check()
         await node.api.until(lambda: node.condition("PIDPressure")[0] == "False")
         monkeypatch.setattr(type(node.agent.shared.cgroups), "processes", lambda *_: 195)

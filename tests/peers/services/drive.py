@@ -21,6 +21,7 @@ from knarr.conventions import ipv6
 from knarr.network.family import FAMILIES, IPV4, Family
 from knarr.network.node import NetworkConfig, NodeNetwork
 from knarr.sdk.sync import SyncClient
+from knarr.settings.declarations import Settings
 from knarr.testing.cluster import Cluster
 
 from tests.peers.services import hosts, queries
@@ -83,12 +84,10 @@ def run_knarr(kubeconfig: Path, log: Path, node: Object) -> None:
     resolv_conf = Path("/run/resolv.conf")
     resolv_conf.write_text(f"nameserver {queries.UPSTREAM[0]}\n")
     config = NetworkConfig(
+        settings=Settings(cluster_cidr=hosts.CLUSTER_CIDR, cluster_domain=queries.DOMAIN),
         node_name=hosts.NODE,
-        cluster_cidr=hosts.CLUSTER_CIDR,
         bridge="pods",
         own_network=False,
-        pod_routing="auto",
-        cluster_domain=queries.DOMAIN,
         resolv_conf=resolv_conf,
         cni_dir=Path("/run/cni"),
         cni_bin_dirs=(),

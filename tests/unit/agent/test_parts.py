@@ -14,6 +14,7 @@ from knarr.agent.runtime import RuntimeInfo
 from knarr.agent.runtime.hollow import HollowRuntime
 from knarr.client import Connection
 from knarr.kits.tasks import TaskFailure, TaskSet
+from knarr.settings.declarations import Settings
 
 
 class Host:
@@ -127,7 +128,7 @@ async def test_missing_host_paths_and_namespaces_do_not_stop_the_node(host, capl
 
 async def test_a_reservation_that_leaves_nothing_is_refused_before_the_runtime_starts(host):
     with pytest.raises(AgentError, match="leaves nothing for pods"):
-        await host.build(system_reserved={"cpu": "100000"})
+        await host.build(settings=Settings(system_reserved=("cpu=100000",)))
     assert "containerd" not in host.steps
 
 
@@ -239,7 +240,7 @@ async def test_a_claim_is_in_use_if_any_pod_names_it(host, monkeypatch):
 
 @pytest.mark.parametrize(("seconds", "has_bin"), [(0, False), (1, True)])
 async def test_a_bin_needs_a_time(host, seconds, has_bin):
-    assert (await host.build(volume_bin_seconds=seconds)).server.handlers._has_bin is has_bin
+    assert (await host.build(settings=Settings(volume_bin_retention=f"{seconds}s"))).server.handlers._has_bin is has_bin
 
 
 async def test_volume_jobs_are_built_once(host):

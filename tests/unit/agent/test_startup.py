@@ -12,6 +12,7 @@ from knarr.agent import SHUTDOWN_SIGNAL, AgentConfig, AgentError, main
 from knarr.agent import agent as agent_module
 from knarr.agent.agent import Agent
 from knarr.kits.tasks import TaskFailure
+from knarr.settings.declarations import Settings
 
 from tests.support.polling import until
 
@@ -146,7 +147,7 @@ class Process:
     """`main.serve` with an agent that does nothing, and signals that are only calls."""
 
     def __init__(self, monkeypatch, **settings):
-        self.config = SimpleNamespace(**{"real": True, "disabled": ()} | settings)
+        self.config = SimpleNamespace(**{"real": True, "settings": Settings()} | settings)
         self.node = SimpleNamespace(ready=asyncio.Event(), displaced=asyncio.Event(), displacement=None)
         self.serve, self.shut_down, self.on_ready = AsyncMock(), AsyncMock(), Mock()
         self.signals, self.is_closed, self.released = {}, False, Mock()
@@ -202,7 +203,7 @@ async def test_only_a_shutdown_of_the_host_stops_the_pods(monkeypatch, number, i
 
 @pytest.mark.parametrize("on_ready", [None, Mock()])
 async def test_a_node_that_waits_for_a_network_add_on_counts_as_started(monkeypatch, on_ready):
-    process = Process(monkeypatch, disabled={"pod-network"})
+    process = Process(monkeypatch, settings=Settings(disable=("pod-network",)))
     process.on_ready = on_ready
     await process.start()
     assert on_ready is None or on_ready.called

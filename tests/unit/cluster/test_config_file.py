@@ -111,7 +111,7 @@ def test_relative_paths_start_at_the_file(machine: Machine) -> None:
         ("detach: true", "cannot be set in a file"),
         ("max-pods: true", "must be a whole number"),
         ("max-pods: [5]", "must be a single value"),
-        ("max-pods: -5", "--max-pods -5 is out of range"),
+        ("max-pods: -5", "max-pods -5 is out of range"),
         ("max-pods:", "has no value"),
         ("max-pods 5\nruntime: cri", "could not find expected ':'"),
         ("\tmax-pods: 5", "indent with spaces"),

@@ -35,6 +35,7 @@ from knarr.controllers import load
 from knarr.controllers.runtime.main import RunConfig, serve
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.rbac import roles
+from knarr.settings.declarations import Settings
 
 from tests.support.polling import until
 
@@ -61,7 +62,9 @@ async def cluster(server: str, tmp_path: Path) -> AsyncIterator[tuple[HttpClient
     ca = os.path.join(tmp_path, "ca.crt")
     Path(ca).write_text("the root", encoding="ascii")  # noqa: ASYNC240
     stop, ready = asyncio.Event(), asyncio.Event()
-    config = RunConfig(kubeconfig=server, root_ca=ca, on_ready=ready.set, settings={"node_grace_seconds": 2.0})
+    config = RunConfig(
+        kubeconfig=server, root_ca=ca, on_ready=ready.set, settings={"host": Settings(node_monitor_grace_period=2)}
+    )
     serving = asyncio.create_task(serve(config, stop))
     namespace = f"t-{uuid.uuid4().hex[:8]}"
     try:

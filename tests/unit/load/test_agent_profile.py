@@ -18,6 +18,7 @@ from knarr.cluster.roles import node_key_follower
 from knarr.load import masters
 from knarr.load.nodes import AGENT_CONNECTIONS, AGENT_WATCHES
 from knarr.network.node import NetworkConfig, NodeNetwork
+from knarr.settings.declarations import Settings
 
 from tests.cluster.agent.node import NODE, TestNode
 from tests.support.polling import until
@@ -25,12 +26,10 @@ from tests.support.polling import until
 
 def network_of(directory: Path, client: Client) -> NodeNetwork:
     config = NetworkConfig(
+        settings=Settings(),
         node_name=NODE,
-        cluster_cidr="10.244.0.0/16",
         bridge="unused",
         own_network=True,
-        pod_routing="auto",
-        cluster_domain="cluster.local",
         resolv_conf=directory,
         cni_dir=directory,
         cni_bin_dirs=(),

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 from knarr import _core
 from knarr.network.node import LocalPod, NetworkConfig, NodeNetwork
+from knarr.settings.declarations import Settings
 
 from tests.support.clusters import free_port
 
@@ -70,12 +71,10 @@ def test_idle_connections_of_one_namespace_leave_room_for_another(connect):
 async def test_the_server_learns_the_namespaces_of_pods_before_a_container_starts(tmp_path, monkeypatch):
     monkeypatch.setattr(_core, "Dns", Mock())
     config = NetworkConfig(
+        settings=Settings(cluster_domain="local"),
         node_name="a",
-        cluster_cidr="10.244.0.0/16",
         bridge="knarr0",
         own_network=True,
-        pod_routing="direct",
-        cluster_domain="local",
         resolv_conf=tmp_path,
         cni_dir=tmp_path,
         cni_bin_dirs=(),

@@ -17,6 +17,7 @@ from knarr.network.node import NetworkConfig, NetworkError, NodeNetwork
 from knarr.network.reconcile import CHECK_SECONDS
 from knarr.network.remove import remove_network
 from knarr.network.virtual.pool import VirtualConfig
+from knarr.settings.declarations import Settings
 
 from tests.support.jumping_clock import on_jumping_clock, settle, settled
 from tests.unit.network.fakes.api import endpoints, namespace, node, pod, policy, service
@@ -34,12 +35,10 @@ async def started(host, api, **settings):
     (host.directory / "portmap").touch(0o755)
     own = node("here", "192.0.2.1", "10.244.0.0/24")
     api.add(own, node("near", "192.0.2.2", "10.244.1.0/24"))
-    defaults = {"own_network": True, "dns_address": DNS, "api_address": "10.96.0.1", "pod_routing": "auto"}
+    defaults = {"own_network": True, "dns_address": DNS, "api_address": "10.96.0.1", "settings": Settings()}
     config = NetworkConfig(
         node_name="here",
-        cluster_cidr="10.244.0.0/16",
         bridge="knarr0",
-        cluster_domain="cluster.local",
         resolv_conf=host.directory / "resolv.conf",
         cni_dir=host.directory,
         cni_bin_dirs=(str(host.directory),),
@@ -83,8 +82,8 @@ ROUTES = {"pod-routes", "pod-reachability", "forwarding-probe", "route-probe"}
         ({}, NAMES | BRIDGE | ROUTES, {"ip knarr", "ip knarr-dns", "inet knarr0"}),
         ({"dns_address": ""}, BRIDGE | ROUTES, {"ip knarr", "inet knarr0"}),
         ({"own_network": False}, NAMES, {"ip knarr", "ip knarr-dns"}),
-        ({"disabled": frozenset({"pod-network", "dns"})}, NAMES | BRIDGE, {"ip knarr"}),
-        ({"disabled": frozenset({"service-proxy"})}, NAMES | BRIDGE | ROUTES, {"ip knarr-dns", "inet knarr0"}),
+        ({"settings": Settings(disable=("pod-network", "dns"))}, NAMES | BRIDGE, {"ip knarr"}),
+        ({"settings": Settings(disable=("service-proxy",))}, NAMES | BRIDGE | ROUTES, {"ip knarr-dns", "inet knarr0"}),
     ],
 )
 @on_jumping_clock
@@ -110,7 +109,7 @@ async def test_an_idle_node_runs_no_program_and_removal_leaves_nothing(host, api
     host.filter_rules = ["-P FORWARD DROP", "-N DOCKER-USER"]
     host.start_pod(pod("web", "10.244.0.7")[1])
     api.add(policy("all", {}))
-    async with started(host, api, pod_routing="vxlan") as state:
+    async with started(host, api, settings=Settings(pod_routing="vxlan")) as state:
         assert host.gateways()["10.244.1.0/24"] == ("10.244.1.0", "knarr-vxlan")
         assert list(host.nft.elements("ip knarr-tunnel", "nodes")) == ["192.0.2.1", "192.0.2.2"]
         await asyncio.sleep(2 * CHECK_SECONDS)
@@ -266,7 +265,7 @@ async def test_beside_kube_proxy_dns_listens_on_the_spare_address(host, api):
 @on_jumping_clock
 async def test_parts_that_are_off_and_have_no_replacement_are_reported(host, api):
     api.add(policy("all", {}))
-    async with started(host, api, disabled=frozenset({"service-proxy", "network-policy"})) as state:
+    async with started(host, api, settings=Settings(disable=("service-proxy", "network-policy"))) as state:
         await asyncio.sleep(CHECK_SECONDS)
         assert problems(state).keys() == {"service-proxy", "network-policy"}
         assert "ip knarr-policies" not in host.nft.tables and SPARE_ADDRESS in host.addresses()
@@ -278,7 +277,7 @@ async def test_policies_are_enforced_beside_calico_while_pods_are_on_the_bridge(
     host.add_link("cali1")
     host.start_pod(pod("web", "10.244.0.7")[1])
     api.add(policy("all", {}))
-    async with started(host, api, disabled=frozenset({"pod-network"})) as state:
+    async with started(host, api, settings=Settings(disable=("pod-network",))) as state:
         assert {"ip knarr-policies", "inet knarr0"} <= host.nft.tables.keys()
         assert problems(state) == {"network-policy": "Calico enforces NetworkPolicies"}
         host.pods.clear()

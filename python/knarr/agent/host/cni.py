@@ -141,7 +141,7 @@ def end_forced_teardown(config: AgentConfig) -> None:
 
 def _write_for_teardown(config: AgentConfig, path: Path) -> None:
     # The plugins use the pod's id to find its address and rules, so the range does not matter.
-    _write_network(path, conflist((config.cluster_cidr,), config.bridge, config.cni_dir / "ipam"))
+    _write_network(path, conflist((config.settings.cluster_cidr,), config.bridge, config.cni_dir / "ipam"))
 
 
 def remove_state(config: AgentConfig) -> None:

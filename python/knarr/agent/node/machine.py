@@ -15,6 +15,7 @@ from typing import Any
 
 from knarr.kits.system.presence import exists
 from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
+from knarr.settings.node_settings import parse_reserved
 
 from ..config import AgentConfig
 from ..errors import AgentError
@@ -98,7 +99,7 @@ def extended_resources_patch(status: Mapping[str, Any]) -> dict[str, str | None]
 def unreserved_resources(machine: Machine, config: AgentConfig) -> dict[str, int]:
     """Return capacity minus system_reserved, in millicores, bytes and process ids. By default, a tenth of the
     process ids is reserved."""
-    reserved = config.system_reserved
+    reserved = parse_reserved(config.settings.system_reserved)
     return {
         "cpu": machine.cpus * 1000 - milli_value(resource_amount(reserved, "cpu")),
         "memory": machine.memory - whole_value(resource_amount(reserved, "memory")),
@@ -110,10 +111,11 @@ def unreserved_resources(machine: Machine, config: AgentConfig) -> dict[str, int
 
 def check_reserved(machine: Machine, config: AgentConfig) -> None:
     """Raises AgentError if a reservation leaves nothing for pods."""
+    reserved = parse_reserved(config.settings.system_reserved)
     for name, left in unreserved_resources(machine, config).items():
-        if left <= 0 and name in config.system_reserved:
+        if left <= 0 and name in reserved:
             raise AgentError(
-                f"system-reserved {name}={config.system_reserved[name]} leaves nothing for pods on this machine",
+                f"system-reserved {name}={reserved[name]} leaves nothing for pods on this machine",
                 "reserve less than the machine has",
             )
 
@@ -128,7 +130,7 @@ def allocatable(machine: Machine, config: AgentConfig) -> dict[str, str]:
     margin = (config.eviction_hard or {}).get(MEMORY, str(config.system_reserved_memory))
     memory = left["memory"] - threshold_value(margin, machine.memory) - sum(machine.huge_pages.values())
     disk = left["ephemeral-storage"] - threshold_value(thresholds.get("nodefs.available", "0"), machine.disk)
-    return capacity(machine, config.max_pods) | {
+    return capacity(machine, config.settings.max_pods) | {
         "cpu": f"{left['cpu']}m" if left["cpu"] % 1000 else str(left["cpu"] // 1000),
         "memory": f"{max(memory, 0) >> 10}Ki",
         "ephemeral-storage": str(max(disk, 0)),

@@ -32,13 +32,11 @@ class Networking:
         report_fault: Callable[[FaultType, Sequence[Fields]], None],
     ) -> None:
         self._recorder, self._workers = recorder, workers
-        settings = NetworkConfig(
+        network = NetworkConfig(
+            settings=config.settings,
             node_name=config.node_name,
-            cluster_cidr=config.cluster_cidr,
             bridge=config.bridge,
             own_network=config.own_network,
-            pod_routing=config.pod_routing,
-            cluster_domain=config.cluster_domain,
             resolv_conf=config.resolv_conf,
             cni_dir=config.cni_dir,
             cni_bin_dirs=config.cni_bin_dirs,
@@ -48,12 +46,9 @@ class Networking:
             cluster_ports=(config.port, *config.cluster_ports),
             virtual_addresses=config.virtual_addresses,
             cluster_servers=config.cluster_servers,
-            disabled=config.disabled,
-            routed_cidrs=config.routed_cidrs,
-            obeys_ufw=config.obeys_ufw,
         )
         self._network = NodeNetwork(
-            settings,
+            network,
             client,
             record=recorder.record,
             pod_cidrs=pod_cidrs,

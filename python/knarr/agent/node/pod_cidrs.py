@@ -90,10 +90,10 @@ class PodCidrs:
             return
         if cidrs != self.configured:
             if network is not None:
-                masquerade.load(config.bridge, cidrs, network.cluster_cidr, config.routed_cidrs)
+                masquerade.load(config.bridge, cidrs, network.cluster_cidr, config.settings.routed_cidr)
             elif config.proxy_kubeconfig is None or not masquerade.exists(config.bridge):
                 # Keep an existing table, which may have CIDRs that were added later. The network task will replace it.
-                masquerade.load(config.bridge, cidrs, config.cluster_cidr, config.routed_cidrs)
+                masquerade.load(config.bridge, cidrs, config.settings.cluster_cidr, config.settings.routed_cidr)
             node.request_update()
         # Do not write our file if an add-on has replaced it, because Cilium would only rename it again.
         if not cni_files.replacement(cni.conf_dir(config), config.bridge):
@@ -124,7 +124,7 @@ class PodCidrs:
         config = self._config
         if ip_address(config.node_ip).is_loopback:
             return
-        self._link = node_link.read_link(config.node_ip, config.pod_routing == "vxlan") or self._link
+        self._link = node_link.read_link(config.node_ip, config.settings.pod_routing == "vxlan") or self._link
 
     def _check_host(self) -> str:
         """Refresh the CNI plugins, and remove the bridge if another pod network takes over.
@@ -172,7 +172,7 @@ class PodCidrs:
         # Remove our pods' rules and addresses. These are left behind if the runtime used the other network's plugins
         # to tear the pods down.
         if exists(addresses := config.cni_dir / "ipam" / config.bridge):
-            for family in dict.fromkeys(map(family_of, (config.cluster_cidr, *self.configured))):
+            for family in dict.fromkeys(map(family_of, (config.settings.cluster_cidr, *self.configured))):
                 leftovers.remove_rules(family.iptables, config.bridge)
             leftovers.remove_cni_results(config.bridge)
             shutil.rmtree(addresses)

@@ -316,13 +316,13 @@ class NodeStatus:
                     not_ready = f"container runtime network not ready: {info.message}"
             except RuntimeCallError as error:
                 not_ready = f"container runtime is down: {error}"
-        awaits_add_on = bool(not_ready) and info.ready and "pod-network" in config.disabled
+        awaits_add_on = bool(not_ready) and info.ready and "pod-network" in config.settings.disable
         known = (self.node.get("status") or {}).get("nodeInfo")
         described = node_info(info)
         if info.name == "unknown" and known:
             described = known | {"kubeletVersion": described["kubeletVersion"]}
         status: dict[str, Any] = {
-            "capacity": capacity(self.machine, config.max_pods),
+            "capacity": capacity(self.machine, config.settings.max_pods),
             "allocatable": {**self.allocatable(), **extended_resources_patch(self.node.get("status") or {})},
             "addresses": self.addresses.status(),
             "nodeInfo": described,

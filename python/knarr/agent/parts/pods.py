@@ -64,7 +64,7 @@ async def build_pods(
     table = base.table
     pods_changed = Latch()
     qos, pid_shares = await _prepare_cgroups(base, runtime, pods_changed)
-    pools = Pools(base.node.machine.memory, config.max_pods)
+    pools = Pools(base.node.machine.memory, config.settings.max_pods)
     objects = ObjectCache(base.connections.objects, table.objects_changed, pools)
     stack.push_async_callback(objects.close)
 
@@ -120,7 +120,7 @@ async def build_pods(
         tokens=TokenCache(base.connections.requests),
         pools=pools,
         pid_shares=pid_shares,
-        backoff_max=config.max_container_restart_period,
+        backoff_max=config.settings.max_container_restart_period,
         mounts=config.real,
         devices=devices if config.real else None,
         claims=claims if config.real else None,
@@ -180,8 +180,9 @@ async def _prepare_cgroups(
     qos = QosGroups(cgroups, instance, driver, for_pods, base.table.active_pods, pods_changed, runtime.legacy_slices)
     await qos.prepare()
     Freezer.of(cgroups).thaw_pods(root_path(instance, driver))
+    limit = config.settings.pod_max_pids
     pid_shares = PidShares(
-        cgroups, lambda: for_pods()["pid"], config.pod_max_pids, lambda: base.table.cgroups(runtime.facts())
+        cgroups, lambda: for_pods()["pid"], limit if limit > 0 else None, lambda: base.table.cgroups(runtime.facts())
     )
     return qos, pid_shares
 

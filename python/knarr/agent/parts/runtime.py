@@ -100,7 +100,7 @@ async def _start_containerd(config: AgentConfig) -> Containerd | None:
 async def _connect_runtime(base: BaseParts, containerd: Containerd | None) -> Runtime:
     config = base.config
     if config.runtime == "hollow":
-        addresses = config.pod_cidr or config.cluster_cidr
+        addresses = config.pod_cidr or config.settings.cluster_cidr
         return HollowRuntime(addresses, config.node_name, base.table.annotations, base.node.pod_ranges)
     if config.runtime == "docker":
         return await start(config, base.registries)
@@ -138,7 +138,7 @@ class _FactsCache:
             pods_dir=config.pods_dir.resolve(),
             logs_dir=config.logs_dir.resolve(),
             cluster_dns=config.cluster_dns,
-            cluster_domain=config.cluster_domain,
+            cluster_domain=config.settings.cluster_domain,
             resolv_conf=read_resolv_conf(config.resolv_conf),
             real=config.real,
             cgroup_driver=self.cgroup_driver,

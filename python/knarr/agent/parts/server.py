@@ -8,6 +8,7 @@ from functools import cache, partial
 from knarr.client.resources import NODES
 from knarr.conventions.container_troubles import Trouble
 from knarr.kits.prometheus import render_text
+from knarr.settings.volume_settings import parse_bin_retention
 from knarr.volumes.node.inventory import VolumeInventory
 lazy from knarr.volumes.node.jobs.jobs import VolumeJobs
 lazy from knarr.volumes.node.jobs.node import Node
@@ -77,6 +78,7 @@ def build_server(
     troubles = _pod_troubles(config, runtime, network)
     early_pulls = EarlyPulls(config.node_name, pods.shared.images, partial(open_store, config))
     stack.callback(early_pulls.close)
+    bin_seconds = parse_bin_retention(config.settings.volume_bin_retention)
     handlers = Handlers(
         runtime.runtime,
         runtime.facts,
@@ -93,8 +95,8 @@ def build_server(
         pod_facts=PodFacts(pods.shared, base.table.all_workers, partial(_removed_images, config), troubles).read,
         export_image=None if network.loaded_images is None else network.loaded_images.export,
         export_pinned_image=None if pods.pinned_images is None else pods.pinned_images.export,
-        has_bin=config.volume_bin_seconds > 0,
-        list_volumes=VolumeInventory(volumes.local_volumes, volumes.sizes, config.volume_bin_seconds, measure).read,
+        has_bin=bin_seconds > 0,
+        list_volumes=VolumeInventory(volumes.local_volumes, volumes.sizes, bin_seconds, measure).read,
         volume_jobs=cache(partial(_volume_jobs, base, runtime, volumes, housekeeping)),
         pull_images=early_pulls.report,
     )

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from knarr.kits.tasks import Latch
+from knarr.settings.volume_settings import parse_bin_retention
 from knarr.volumes.disk.local_volumes import LocalVolumes
 from knarr.volumes.disk.sizes import VolumeSizes
 from knarr.volumes.node.bin_keeper import BinKeeper
@@ -72,6 +73,6 @@ def build_volumes(base: BaseParts, stack: AsyncExitStack) -> VolumeParts:
         volume_report=VolumeReport(client, config.node_name, volumes, volumes_changed),
         volume_meter=VolumeMeter(client, volumes, sizes, base.recorder, is_in_use),
         volume_watch=watch,
-        bin_keeper=BinKeeper(volumes, base.recorder, config.volume_bin_seconds),
+        bin_keeper=BinKeeper(volumes, base.recorder, parse_bin_retention(config.settings.volume_bin_retention)),
         bin_changed=bin_changed,
     )

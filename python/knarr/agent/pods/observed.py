@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from knarr.conventions.release_gate import Hold
 from knarr.kits.text.timestamps import format_time
+from knarr.settings.declarations import Settings
 
-from ..config import CRASH_BACKOFF_MAX
 from ..runtime import Container, ContainerState, Sandbox
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ class ObservedState:
     shutdown_grace: int | None = None  # the longest grace period, if the host shuts down
     superseded: frozenset[str] = frozenset()  # ids of the containers from before a restart of the whole pod
     totals: v1.PodStatus = field(default_factory=_no_totals)  # the status fields with the pod's resources
-    backoff_max: float = CRASH_BACKOFF_MAX  # seconds
+    backoff_max: float = Settings().max_container_restart_period  # seconds
     hold: Hold | None = None  # why the release gate keeps the pod unready
     has_answered: bool = False  # The pod has passed the release gate.
     is_draining: bool = False  # A release has deleted the pod, and requests may still arrive.

@@ -11,6 +11,7 @@ from knarr.kits.api_level import KUBERNETES
 from knarr.kits.prometheus import Family, Sample, gauge, render_text
 from knarr.kits.text.gofmt import format_go_duration
 from knarr.network.service_proxy import metrics as network
+from knarr.settings.node_settings import parse_reserved
 
 from .. import metrics as recorded
 from ..config import AgentConfig
@@ -101,15 +102,17 @@ def configz(config: AgentConfig, cgroup_driver: str) -> dict[str, Any]:
         "address": config.bind,
         "port": config.port,
         "healthzPort": config.healthz_port,
-        "clusterDomain": config.cluster_domain,
+        "clusterDomain": config.settings.cluster_domain,
         "clusterDNS": list(config.cluster_dns),
         "resolvConf": str(config.resolv_conf),
         "cgroupDriver": cgroup_driver,
-        "maxPods": config.max_pods,
-        "podPidsLimit": config.pod_max_pids or -1,
-        "crashLoopBackOff": {"maxContainerRestartPeriod": format_go_duration(config.max_container_restart_period)},
+        "maxPods": config.settings.max_pods,
+        "podPidsLimit": config.settings.pod_max_pids or -1,
+        "crashLoopBackOff": {
+            "maxContainerRestartPeriod": format_go_duration(config.settings.max_container_restart_period)
+        },
         "evictionHard": eviction_thresholds(config),
-        "systemReserved": dict(config.system_reserved),
+        "systemReserved": parse_reserved(config.settings.system_reserved),
         "allowedUnsafeSysctls": list(config.allowed_unsafe_sysctls),
         "containerLogMaxSize": str(config.log_max_bytes),
         "containerLogMaxFiles": config.log_max_files,

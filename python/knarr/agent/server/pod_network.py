@@ -56,7 +56,7 @@ class PodNetworkChecks:
     def __init__(self, config: AgentConfig, facts: Callable[[], NodeFacts], network: Networking) -> None:
         self._facts = facts
         self._network = network
-        self._has_proxy = "service-proxy" not in config.disabled
+        self._has_proxy = "service-proxy" not in config.settings.disable
         self._api_address = IPV4.ranges(config.api_address)
         ranges = IPV4.ranges(config.shared_settings.get("service-cidr", ""))
         self._service_ranges = [IPv4Network(each, strict=False) for each in ranges.split(",") if "/" in each]

@@ -37,16 +37,16 @@ from knarr.cluster.pki.credentials import certificate_problem
 from knarr.cluster.pki.key_file import key_file_problem
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
-from knarr.cluster.settings.host_config import SECURITY
+from knarr.cluster.settings.host_config import HOST, SECURITY
 from knarr.cluster.settings.security import load_security_files
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.supervision.processes import STOP_SECONDS_MAX, role_process, supervisor_of
 from knarr.cluster.waiting import Say
 
-_MASTER_PREFIXES = ("store", "snapshot_", "audit_", "history_")
+_MASTER_PREFIXES = ("store", "audit_")
 MASTER_FIELDS = (
-    *("kubeconfig", "tls_san", "control_plane_only", "scheduler_config", "encryption_provider_config"),
-    *(each.field for each in SECURITY),
+    *("kubeconfig", "tls_san", "scheduler_config", "encryption_provider_config"),
+    *(each.field for each in HOST if each.scope in ("master", "security")),
     *(each.name for each in dataclasses.fields(Config) if each.name.startswith(_MASTER_PREFIXES)),
 )
 

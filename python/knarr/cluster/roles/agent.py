@@ -20,7 +20,7 @@ from knarr.cluster.roles import node_key_follower, settings_followers
 from knarr.cluster.settings import log_config, shared, store_settings
 from knarr.cluster.supervision import node_netns, notify
 from knarr.network.virtual.pool import VirtualConfig, parse_pool
-from knarr.settings import node_settings, registration, volume_settings
+from knarr.settings import node_settings, registration
 lazy from knarr.agent.agent import Companion, CompanionTask
 
 log = logging.getLogger(__name__)
@@ -37,6 +37,7 @@ def run_for_cluster(config: Config) -> None:
     # on the fixed loopback ports.
     has_loopback_ports = config.real and (config.node_ip == "127.0.0.1" or not config.node_ip.startswith("127."))
     agent = AgentConfig(
+        settings=config,
         kubeconfig=paths.kubeconfig("agent"),
         node_name=config.node_name,
         node_ip=config.node_ip,
@@ -46,7 +47,6 @@ def run_for_cluster(config: Config) -> None:
         docker_endpoint=config.docker or "",
         cluster_dns=(dns,),
         api_address=config.service_address(1),
-        cluster_cidr=config.cluster_cidr,
         cluster_ports=(config.port, config.port + 1, config.forwarder_port),
         cluster_servers=cluster_servers(config),
         virtual_addresses=virtual_addresses(config),
@@ -61,24 +61,12 @@ def run_for_cluster(config: Config) -> None:
         labels=registration.parse_labels(config.labels),
         taints=registration.parse_taints(config.initial_taints),
         host_paths=config.real and is_primary(config),
-        max_pods=config.max_pods,
-        max_container_restart_period=config.max_container_restart_period,
-        pod_max_pids=config.pod_max_pids if config.pod_max_pids > 0 else None,
-        system_reserved=node_settings.parse_reserved(config.system_reserved),
         eviction_hard=thresholds or None,
         system_reserved_memory=0 if thresholds else AgentConfig.system_reserved_memory,
-        cluster_domain=config.cluster_domain,
         resolv_conf=Path(config.resolv_conf or AgentConfig.resolv_conf),
         dns_stub_domains=node_settings.parse_stub_domains(config.dns_stub_domains, config.cluster_domain, dns),
         volumes_path=Path(config.volumes_dir) if config.volumes_dir else None,
-        volume_bin_seconds=volume_settings.parse_bin_retention(config.volume_bin_retention),
-        external_cloud=config.cloud_provider == "external",
-        provider_id=config.provider_id,
-        disabled=frozenset(config.disable),
-        pod_routing=config.pod_routing,
-        obeys_ufw=config.ufw == "obey",
         node_ipv6=config.ipv6_node_ip,
-        routed_cidrs=tuple(config.routed_cidr),
         cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,
         directories=tuple(written_directories(config)),
         shared_settings=shared.published_values(config),

@@ -48,8 +48,7 @@ def _run_config(config: Config, serial: int) -> RunConfig:
         on_ready=ready,
         metrics_socket=paths.controllers_metrics,
         settings={
-            **synced.values_of(config),
-            "node_grace_seconds": config.node_monitor_grace_period,
+            "host": config,
             "signing_key": (paths.pki / "ca.key").read_text(),
             "server_url": config.external_url,
             "old_token_keys": rotation.old_token_keys if rotation else [],

@@ -173,6 +173,7 @@ def notifier_state(config: Config) -> bytes:
 
 def server_options(config: Config, hooks: HostHooks) -> Options:
     return Options(
+        host_settings=config,
         store_dir=str(config.paths.store),
         pki_dir=str(config.paths.pki),
         address=config.node_ip,
@@ -182,7 +183,6 @@ def server_options(config: Config, hooks: HostHooks) -> Options:
         settings=config.shared(),
         pod_ranges=(config.cluster_cidr, config.node_prefix),
         ipv6=dual_stack.configured_ranges(config) if config.ipv6_cluster_cidr else None,
-        scheduler_config=config.scheduler_config,
         member=None if config.store else member_options(config),
         etcd=store_settings.etcd_connection_settings(config) if config.store else None,
         shares=store_settings.settings_for_joining(config),
@@ -190,7 +190,6 @@ def server_options(config: Config, hooks: HostHooks) -> Options:
         audit=audit.options(config),
         security=security.shared_settings(config),
         security_fingerprints=security.fingerprints(security.shared_settings(config)),
-        encryption_file=config.encryption_provider_config,
         encrypt_new=not config.join,
         login=authentication.login_options(config, security.saved_file_contents(config)),
         admission=admission.plugin_settings(config, security.saved_file_contents(config)),
@@ -198,7 +197,6 @@ def server_options(config: Config, hooks: HostHooks) -> Options:
         quota=MasterQuota(store_quota.quota_bytes(config), config.node_name, bool(config.store_quota)),
         issuers=token_issuer.issuers(config),
         audiences=token_issuer.audiences(config),
-        jwks_uri=config.service_account_jwks_uri,
         host=hooks,
         flags=visible_flags(config),
         history=history_options(config),

@@ -27,6 +27,7 @@ from knarr.controllers.nodes._silence import Outages, Sweeps
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
 from knarr.controllers.runtime.cached import core_lens, from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
+from knarr.controllers.runtime.host_settings import host_settings
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Delegation, Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
@@ -266,7 +267,7 @@ def _zone_key(node: ZoneLabels) -> str:
 
 
 def _grace_seconds(views: Views, interval: int = node_leases.USUAL_INTERVAL_SECONDS) -> float:
-    configured = float(views.settings.get("node_grace_seconds", node_leases.USUAL_GRACE_SECONDS))
+    configured = float(host_settings(views).node_monitor_grace_period)
     return node_leases.grace_seconds(interval, configured)
 
 

@@ -6,6 +6,7 @@ from typing import Annotated, NamedTuple
 
 from knarr.controllers.runtime.cached import from_all_rows
 from knarr.controllers.runtime.declare import Views
+from knarr.controllers.runtime.host_settings import host_settings
 from knarr.controllers.services._address_pool import PoolNode, choose_candidates, is_in_subnet
 from knarr.conventions import ipv6
 from knarr.conventions.node_readiness import serves_traffic
@@ -95,7 +96,7 @@ class BalancerNodes:
 
 
 def current_pool(views: Views) -> tuple[str, ...]:
-    return parse_pool(tuple(views.settings.get("load_balancer_pool", ())))
+    return parse_pool(host_settings(views).load_balancer_pool)
 
 
 def current_nodes(views: Views) -> BalancerNodes:

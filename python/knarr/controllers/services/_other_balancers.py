@@ -17,6 +17,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import SERVICES
 from knarr.controllers._plans import patch_status
 from knarr.controllers.runtime.declare import ObjectRow, Views
+from knarr.controllers.runtime.host_settings import host_settings
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.services._balancer_nodes import current_nodes
@@ -39,7 +40,7 @@ class BalancerStatus(ObjectRow):
 
 def unless_replaced(balance: Reconcile, views: Views, key: str, now: datetime) -> Plan:
     """The plan of `balance`, unless another load balancer is in charge of the Service."""
-    service, is_off = views[BalancerStatus].get(*split(key)), "load-balancer" in views.settings.get("disable", ())
+    service, is_off = views[BalancerStatus].get(*split(key)), "load-balancer" in host_settings(views).disable
     # For each Service, the times at which knarr had to restore its addresses. The list is reset whenever knarr updates
     # addresses that nobody else has changed.
     attempts: dict[str, list[datetime]] = views.memory.setdefault("attempts", {})

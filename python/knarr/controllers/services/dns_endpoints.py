@@ -11,6 +11,7 @@ from typing import Annotated, Any, Final
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
 from knarr.controllers._plans import with_kind
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
+from knarr.controllers.runtime.host_settings import host_settings
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
@@ -57,7 +58,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan(requeue_after=_RECHECK_SECONDS if is_master else None)
     address = _network_address(node.pod_cidr)
     # If the Service has a selector, the cluster runs its DNS server in pods, so no slice is needed either.
-    is_off = "dns" in views.settings.get("disable", ())
+    is_off = "dns" in host_settings(views).disable
     if is_off or not is_master or not address or service is None or service.selector:
         if found is not None:
             plan.writes.append(Write("delete", ENDPOINT_SLICES, _NAMESPACE, name, uid=found.uid, missing_ok=True))

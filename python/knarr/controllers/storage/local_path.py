@@ -30,6 +30,7 @@ from knarr.client.resources import (
 from knarr.controllers._plans import patch_object, reference_to
 from knarr.controllers.runtime.cached import from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
+from knarr.controllers.runtime.host_settings import host_settings
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField, Related
@@ -195,7 +196,7 @@ def _provision(views: Views, plan: Plan, claim: Claim, now: datetime) -> None:
     regarding = reference_to(PERSISTENT_VOLUME_CLAIMS, claim)
     parameters = found.parameters or {}
     problem = ""
-    if "local-path" in views.settings.get("disable", ()):
+    if "local-path" in host_settings(views).disable:
         problem = "local-path is off in this cluster: see the setting `disable`"
     elif (namespace := views[Namespace].get("", claim.namespace)) and namespace.local_volumes == "false":
         problem = "a tenant gets local volumes only with --local-volumes"

@@ -14,6 +14,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.dual_stack import parse_service_range
 from knarr.conventions.ipv6 import Ipv6Ranges
 from knarr.kits.package_files import package_file
+from knarr.settings.declarations import Settings
 from knarr.testing.envtest.flags import Flags, unsupported
 lazy from knarr.cluster.settings import admission, audit, authentication, security
 lazy from knarr.cluster.settings.host_config import Config
@@ -62,7 +63,7 @@ def read_options(flags: Flags, bind_address: str) -> Options:
         disabled_plugins=disabled,
         issuers=flags.items("service-account-issuer"),
         audiences=flags.items("api-audiences"),
-        jwks_uri=flags.text("service-account-jwks-uri"),
+        host_settings=Settings(service_account_jwks_uri=flags.text("service-account-jwks-uri")),
     )
     has_security = any(name.startswith(_SECURITY_PREFIXES) for name in flags.unread)
     return _add_security(options, flags) if has_security else options

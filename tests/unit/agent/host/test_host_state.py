@@ -36,6 +36,7 @@ from knarr.agent.runtime import Limits
 from knarr.kits.system.paths import short_socket_path
 from knarr.network.cni_files import OWN_FILE, TEARDOWN_FILE
 from knarr.network.linux.netlink import encode_attribute
+from knarr.settings.declarations import Settings
 
 from tests.support.jumping_clock import on_jumping_clock, settled
 from tests.unit.network.fakes.host import Replaced
@@ -298,7 +299,7 @@ def test_the_runtime_reads_the_standard_directory_only_for_another_network(
         cni.STANDARD_DIR.symlink_to(own)
     elif standard == "directory":
         cni.STANDARD_DIR.mkdir()
-    config = replace(config, host_paths=host_paths, disabled=frozenset({disabled}))
+    config = replace(config, host_paths=host_paths, settings=Settings(disable=(disabled,)))
     assert cni.conf_dir(config) == (own if is_own else cni.STANDARD_DIR)
 
 

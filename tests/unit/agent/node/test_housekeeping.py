@@ -11,6 +11,7 @@ from knarr.agent.node.disk_shares import DiskShares
 from knarr.agent.node.machine import Machine
 from knarr.agent.node.pressure import NamespaceUsage, Observation, PodDiskUsage, Pressures, Usage
 from knarr.agent.runtime import Image, RuntimeCallError
+from knarr.settings.declarations import Settings
 
 from tests.support.jumping_clock import on_jumping_clock, running
 from tests.unit.agent.node.fakes import Steps, config_in, container, worker
@@ -121,8 +122,8 @@ def scene(tmp_path, monkeypatch):
     ("settings", "machine", "used", "pressures"),
     [
         ({}, {}, {"pods_memory": 950}, ()),
-        ({"system_reserved": {"memory": "200"}}, {}, {"pods_memory": 750}, ("MemoryPressure",)),
-        ({"system_reserved": {"memory": "200"}}, {}, {"pods_memory": 650}, ()),
+        ({"settings": Settings(system_reserved=("memory=200",))}, {}, {"pods_memory": 750}, ("MemoryPressure",)),
+        ({"settings": Settings(system_reserved=("memory=200",))}, {}, {"pods_memory": 650}, ()),
         ({}, {}, {"pods_pids": 850}, ("PIDPressure",)),
         ({}, {"pids": 950}, {}, ("PIDPressure",)),
         ({"pids": "500"}, {}, {"pods_pids": 850}, ()),

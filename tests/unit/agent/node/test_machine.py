@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from knarr.agent import AgentError
 from knarr.agent.node.machine import Machine, allocatable, check_reserved, measure
+from knarr.settings.declarations import Settings
 
 from tests.cluster.agent.node import config_for
 
@@ -19,15 +20,14 @@ def amounts(**settings: object) -> list[str]:
 def test_allocatable_is_capacity_less_reserved_and_eviction_thresholds() -> None:
     assert amounts() == ["4", f"{(8192 - 100) << 10}Ki", str(90 * 10**9), "110"]
     assert amounts(
-        system_reserved={"cpu": "500m", "memory": "1Gi", "ephemeral-storage": "5G"},
+        settings=Settings(system_reserved=("cpu=500m", "memory=1Gi", "ephemeral-storage=5G"), max_pods=7),
         eviction_hard={"memory.available": "25%", "nodefs.available": "1G"},
-        max_pods=7,
     ) == ["3500m", f"{5 << 20}Ki", str(94 * 10**9), "7"]
 
 
 def test_a_reservation_of_the_whole_machine_is_rejected() -> None:
     with pytest.raises(AgentError, match="system-reserved memory=8Gi leaves nothing"):
-        check_reserved(MACHINE, config_for(Path(), system_reserved={"memory": "8Gi"}))
+        check_reserved(MACHINE, config_for(Path(), settings=Settings(system_reserved=("memory=8Gi",))))
 
 
 def test_free_huge_pages_are_not_available_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

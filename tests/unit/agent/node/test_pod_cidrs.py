@@ -8,13 +8,14 @@ from types import SimpleNamespace as Fake
 import pytest
 from knarr.agent.node import pod_cidrs
 from knarr.network.pod_routes.node_link import NodeLink
+from knarr.settings.declarations import Settings
 
 from tests.support.jumping_clock import on_jumping_clock, running
 from tests.unit.agent.node.fakes import Steps, config_in
 
 RANGE = ("10.244.1.0/24",)
 LINK = NodeLink(IPv4Network("10.0.0.0/24"), 1400)
-OFF = {"disabled": frozenset({"pod-network"})}
+OFF = {"settings": Settings(disable=("pod-network",))}
 
 
 class Scene:
@@ -111,7 +112,7 @@ CONFIGURED = ["masquerade 10.244.0.0/16", "update", "write 1400"]
     ("settings", "state", "steps", "link"),
     [
         ({}, {"has_table": True}, CONFIGURED, {"answers_probes": False}),
-        ({"proxy_kubeconfig": True, "pod_routing": "vxlan"}, {}, CONFIGURED, {"needs_tunnel": True}),
+        ({"proxy_kubeconfig": True, "settings": Settings(pod_routing="vxlan")}, {}, CONFIGURED, {"needs_tunnel": True}),
         ({"proxy_kubeconfig": True}, {"has_table": True}, CONFIGURED[1:], {}),
         ({"proxy_kubeconfig": True}, {"replacement": "cilium"}, CONFIGURED[:2], {"answers_probes": False}),
         ({"proxy_kubeconfig": True, **OFF}, {}, ["withdraw"], {"answers_probes": False}),

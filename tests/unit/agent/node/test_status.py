@@ -13,6 +13,7 @@ from knarr.agent.runtime import HandlerFeatures, Image, RuntimeCallError, Runtim
 from knarr.client.errors import Invalid, NotFound, ServiceUnavailable
 from knarr.client.resources import LEASES, NODES
 from knarr.kits.tasks import TaskFailure
+from knarr.settings.declarations import Settings
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock, running
 from tests.support.memory_api import MemoryApi
@@ -87,7 +88,7 @@ def scene(tmp_path, monkeypatch):
 
 @on_jumping_clock
 async def test_a_node_registers_early_with_a_taint_and_is_ready_once_its_runtime_runs(scene):
-    node = scene.start(has_runtime=False, taints=[{"key": "own"}], provider_id="cloud://1")
+    node = scene.start(has_runtime=False, taints=[{"key": "own"}], settings=Settings(provider_id="cloud://1"))
     scene.api.errors = {"get nodes": [DOWN, DOWN], "patch nodes": [DOWN]}
     await node.register()
     assert (elapsed(), node.registered.is_set(), node.ready.is_set()) == (2, True, False)
@@ -232,10 +233,10 @@ async def test_a_node_asks_for_the_range_that_its_pods_have_unless_that_is_taken
     await scene.start().register()
     assert (scene.node["spec"], elapsed()) == ({"taints": []}, 0)
     scene.api.errors["get nodes"] = [DOWN]
-    await scene.start(provider_id="x").register()
+    await scene.start(settings=Settings(provider_id="x")).register()
     assert scene.node["spec"] == {"taints": [], "podCIDR": RANGE, "podCIDRs": [RANGE], "providerID": "x"}
     scene.edit({"spec": {"podCIDRs": ["10.244.9.0/24"]}})
-    await scene.start(provider_id="y").register()
+    await scene.start(settings=Settings(provider_id="y")).register()
     assert (scene.node["spec"]["podCIDRs"], scene.node["spec"]["providerID"]) == (["10.244.9.0/24"], "x")
 
 
@@ -312,7 +313,7 @@ async def test_the_watch_passes_changes_on_and_a_deleted_node_is_not_created_aga
 
 @on_jumping_clock
 async def test_a_cloud_keeps_the_addresses_until_the_host_has_moved(scene):
-    await scene.start(external_cloud=True).register()
+    await scene.start(settings=Settings(cloud_provider="external")).register()
     of_cloud = [{"type": "ExternalIP", "address": "10.0.0.1"}]
     scene.edit({"status": {"addresses": of_cloud}})
     for address, external_cloud, kind in (
@@ -320,7 +321,7 @@ async def test_a_cloud_keeps_the_addresses_until_the_host_has_moved(scene):
         ("10.0.0.2", True, "InternalIP"),
         ("10.0.0.2", False, "InternalIP"),
     ):
-        node = scene.start(external_cloud=external_cloud, node_ip=address)
+        node = scene.start(settings=Settings(cloud_provider="external" if external_cloud else "none"), node_ip=address)
         await node.register()
         await node.report_first_status()
         assert scene.node["status"]["addresses"][0] == {"type": kind, "address": address}

@@ -7,6 +7,7 @@ import pytest
 from knarr.agent import node_config
 from knarr.agent.runtime import ContainerState
 from knarr.agent.server import node_metrics
+from knarr.settings.declarations import Settings
 
 from tests.support.scrapes import Scrape
 
@@ -57,7 +58,7 @@ def test_the_log_store_s_values_are_declared_once_for_each_name():
     assert scrape.values("lines_total") == [1, 3]
 
 
-@pytest.mark.parametrize(("limit", "shown"), [(None, -1), (100, 100)])
+@pytest.mark.parametrize(("limit", "shown"), [(-1, -1), (0, -1), (100, 100)])
 def test_configz_shows_no_pid_limit_as_kubelet_does(limit, shown):
-    config = replace(CONFIG, pod_max_pids=limit)
+    config = replace(CONFIG, settings=Settings(pod_max_pids=limit))
     assert node_metrics.configz(config, "systemd")["kubeletconfig"]["podPidsLimit"] == shown

@@ -51,11 +51,10 @@ def edges(monkeypatch):
 @pytest.mark.parametrize(
     ("settings", "expected"),
     [
-        ({}, {"healthz_port": 0, "pod_max_pids": None, "external_cloud": False, "virtual_addresses": None}),
+        ({}, {"healthz_port": 0, "virtual_addresses": None}),
         ({"runtime": "cri"}, {"healthz_port": 10248, "host_paths": False, "dns_address": "10.96.0.10"}),
         ({"runtime": "cri", "node_ip": "127.0.0.1"}, {"healthz_port": 10248}),
         ({"runtime": "cri", "node_ip": "127.0.0.2"}, {"healthz_port": 0}),
-        ({"pod_max_pids": 9, "cloud_provider": "external"}, {"pod_max_pids": 9, "external_cloud": True}),
         (
             {"control_plane_endpoint": "api.example:443"},
             {"cluster_servers": (("", 6444), ("api.example", 443), (OWN_IP, 6443))},
@@ -63,9 +62,10 @@ def edges(monkeypatch):
     ],
 )
 def test_the_agent_gets_the_hosts_settings(edges, tmp_path, settings, expected):
-    config = dataclasses.replace(new_master(tmp_path, pod_max_pids=-1), **settings)
+    config = dataclasses.replace(new_master(tmp_path), **settings)
     agent.run_for_cluster(config)
     assert {name: getattr(edges.run.call_args.args[0], name) for name in expected} == expected
+    assert edges.run.call_args.args[0].settings is config
     assert edges.hold_claim.called == config.real and len(edges.run.call_args.kwargs["companions"]) == 4 + config.real
 
 
@@ -129,7 +129,7 @@ async def test_the_controllers_restart_for_new_keys_or_settings(tmp_path, monkey
         assert task.done()
     second, outdated = start.call_args.args[0]()
     outdated.close()
-    assert bool(second.settings["disable"]) == (change == "settings")
+    assert bool(second.settings["host"].disable) == (change == "settings")
 
 
 @pytest.mark.parametrize(

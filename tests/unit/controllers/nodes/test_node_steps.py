@@ -11,6 +11,7 @@ from knarr.controllers.services import service_lb
 from knarr.controllers.services._other_balancers import unless_replaced
 from knarr.kits.text.timestamps import format_time
 from knarr.network.balancer_status import CONFLICT_CONDITION, new_record
+from knarr.settings.declarations import Settings
 
 from tests.unit.controllers.support import START
 from tests.unit.controllers.variations import MISSING, planned, summary, varied_views
@@ -196,7 +197,7 @@ SERVICE = {
 INGRESS = {"service status loadBalancer ingress": [{"ip": "10.0.0.1", "ports": [{"port": 80}]}]}
 OWN = INGRESS | {"service status conditions": [new_record([], [], ["10.0.0.1"], START)]}
 CONFLICT = {"service status conditions": [{"type": CONFLICT_CONDITION, "lastTransitionTime": text(-100)}]}
-OFF = {"disable": ["load-balancer"]}
+OFF = {"host": Settings(disable=("load-balancer",))}
 
 
 @pytest.mark.parametrize(

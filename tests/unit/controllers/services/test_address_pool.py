@@ -18,6 +18,7 @@ from knarr.network.virtual.pool import (
     parse_assignment,
     parse_pool,
 )
+from knarr.settings.declarations import Settings
 from knarr.status.pool_change import lost_addresses
 
 from tests.unit.controllers.services.test_service_lb import addresses, node, service
@@ -27,7 +28,7 @@ POOL = "10.0.0.201-10.0.0.202"
 
 
 def world(*pool: str, nodes: str = "a") -> World:
-    made = World(CONTROLLER, settings={"load_balancer_pool": pool})
+    made = World(CONTROLLER, settings={"host": Settings(load_balancer_pool=tuple(pool))})
     for number, name in enumerate(nodes, 1):
         each = node(name, f"10.0.0.{number}")
         each["metadata"]["annotations"][SUBNET_ANNOTATION] = "10.0.0.0/24"

@@ -10,6 +10,7 @@ from knarr.conventions import ipv6
 from knarr.network.family import IPV4, IPV6
 from knarr.network.services import parse_service
 from knarr.network.virtual.pool import REQUESTED_ANNOTATION, SUBNET_ANNOTATIONS, parse_assignment, parse_pool
+from knarr.settings.declarations import Settings
 from knarr.status.pool_change import lost_addresses
 
 from tests.unit.controllers.services.test_service_lb import addresses, change_spec, node, service
@@ -27,7 +28,7 @@ FAMILIES = {
 
 def world(*pool: str, support: str = ipv6.READY) -> World:
     """Node a has both families. Node b has only IPv4."""
-    made = World(CONTROLLER, settings={"load_balancer_pool": pool})
+    made = World(CONTROLLER, settings={"host": Settings(load_balancer_pool=tuple(pool))})
     first, second = node("a", "10.0.0.1"), node("b", "10.0.0.2")
     first["status"]["addresses"].insert(0, {"type": "InternalIP", "address": "fd00::1"})
     first["metadata"]["annotations"] |= {SUBNET_ANNOTATIONS[IPV6]: "fd00::/64", ipv6.SUPPORT: support}

@@ -7,6 +7,7 @@ import pytest
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.controllers.storage import local_path, pv_protection
 from knarr.controllers.storage._rows import OLD_PROVISIONER, PROVISIONER, SELECTED_NODE
+from knarr.settings.declarations import Settings
 
 from tests.unit.controllers.storage.test_storage import CHOSEN, change, claim, state, volume, world
 from tests.unit.controllers.support import World
@@ -200,7 +201,7 @@ def test_a_volume_that_somebody_else_made_does_not_grow() -> None:
 
 def test_no_volume_is_created_while_the_part_is_off() -> None:
     w = world()
-    w.views["local-path"].settings = {"disable": ("local-path",)}
+    w.views["local-path"].settings = {"host": Settings(disable=("local-path",))}
     claim(w, "c", **CHOSEN)
     w.settle()
     assert not w.of(PERSISTENT_VOLUMES)
