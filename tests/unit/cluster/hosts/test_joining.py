@@ -466,3 +466,9 @@ def test_only_files_that_came_from_the_cluster_are_inherited_again(tmp_path):
     for path, is_missing in paths.items():
         config = SimpleNamespace(paths=SimpleNamespace(pki=tmp_path), file=path)
         assert rejoin.is_inherited_file_missing(config, "file") == is_missing
+
+
+def test_a_master_that_becomes_a_node_drops_the_settings_of_masters(tmp_path, world):
+    known = new_master(tmp_path, node_lease_interval=20, snapshot_retention=2, max_pods=7)
+    config = rejoin.new_settings(known, SimpleNamespace(address=B), False, {})
+    assert (config.node_lease_interval, config.snapshot_retention, config.max_pods) == (None, 5, 7)
