@@ -21,9 +21,9 @@ lazy import uvloop
 lazy from knarr.client import load_kubeconfig
 lazy from knarr.network import nft
 
-from .config import SHUTDOWN_SIGNAL, AgentConfig, instance_id
 from .errors import AgentError
 lazy from .companion import CompanionTask
+lazy from .config import SHUTDOWN_SIGNAL, AgentConfig, instance_id
 lazy from .host import requirements
 lazy from .host.paths import cni_bin_dir
 lazy from .main import serve

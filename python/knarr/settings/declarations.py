@@ -11,7 +11,7 @@ from knarr.settings import node_settings, notify_settings, parsing, registration
 from knarr.settings.setting import setting
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False, repr=False)
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
 class Settings:
     """The settings that the agent, the server and the controllers read. `Settings()` has the defaults."""
 

@@ -10,6 +10,7 @@ from knarr.cluster.address import bracket_ipv6
 from knarr.cluster.paths import Paths, paths_of, write_private
 from knarr.cluster.settings.recorded_fields import RecordedFields
 from knarr.settings import parsing, registration
+from knarr.settings.declarations import Settings
 from knarr.settings.setting import flag_of, setting, settings_of, whole_value
 
 FORMAT = 1  # The data directory's format version. Raise it when older releases cannot use the directory.
@@ -17,7 +18,7 @@ NODE_PREFIX = 24
 
 
 @dataclass(frozen=True, slots=True)
-class Config(RecordedFields):
+class Config(Settings, RecordedFields):
     """The settings from `knarr up` or `knarr join`. Addresses are in their canonical form."""
 
     data_dir: str

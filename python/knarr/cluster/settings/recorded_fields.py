@@ -3,12 +3,11 @@
 import json
 from dataclasses import dataclass, field
 
-from knarr.settings.declarations import Settings
 from knarr.settings.setting import FileField
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, init=False, eq=False, repr=False)
-class RecordedFields(Settings):
+class RecordedFields:
     ipv6_cluster_cidr: str = ""  # These three fields hold the IPv6 halves of the flags (dual_stack.py).
     ipv6_service_cidr: str = ""
     ipv6_node_ip: str = ""
