@@ -189,7 +189,7 @@ def _docstring_in_source(verb: str) -> str:
     Importing all commands instead would make `knarr --help` several times slower.
     """
     try:
-        source = Path(verbs.__path__[0], f"{verb}.py").read_text(encoding="utf-8")
+        source = Path(verbs.__path__[0], f"{verb}.py").read_text()
     except OSError:
         return ""
     match = re.search(r'^def command\(.*?"""(.*?)"""', source, re.MULTILINE | re.DOTALL)

@@ -37,9 +37,7 @@ def excessive_rights(tenant: Tenant, bindings: Iterable[Object], roles: Iterable
         if has_account and namespace != tenant.namespace:
             yield f"{name} gives a ServiceAccount of {tenant.namespace} rights outside it"
         elif namespace in ("", tenant.namespace) and (has_account or any(_is_person(tenant, s) for s in subjects)):
-            excesses = (
-                excess for rule in rules.get((role["kind"], role["name"]), ()) for excess in _excessive_grants(rule)
-            )
+            excesses = (*_excessive_grants(rule) for rule in rules.get((role["kind"], role["name"]), ()))
             if excess := next(excesses, ""):
                 yield f"{name} lets the tenant {excess}, by the {role['kind']} {role['name']}"
 

@@ -15,7 +15,6 @@ import contextlib
 import os
 import re
 import threading
-import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from datetime import timedelta
 from pathlib import Path
@@ -33,6 +32,7 @@ from knarr.controllers.runtime import RunConfig
 from knarr.controllers.runtime.declare import Controller, is_knarrs_own
 from knarr.controllers.runtime.main import serve
 from knarr.kits import clock
+from knarr.kits.polling import Polls
 from knarr.kits.text.quantity import quantity
 from knarr.load.devices import DEVICES_SHAPE, Devices, is_devices
 from knarr.sdk.client import Client
@@ -274,12 +274,13 @@ class Cluster:
 
     def _wait_until_idle(self, server: ApiServer) -> None:
         """Wait until nothing has been written for a moment and no write is pending."""
-        end, quiet, last = time.monotonic() + _IDLE_WAIT_SECONDS_MAX, 0, -1
-        while quiet < _QUIET_POLLS and time.monotonic() < end:
-            time.sleep(_POLL_SECONDS)
+        quiet, last = 0, -1
+        for _ in Polls(_IDLE_WAIT_SECONDS_MAX, _POLL_SECONDS):
             revision = server.store.revision()
             is_idle = revision == last and self.run(_until_next_timer()) > _PENDING_TIMER_SECONDS
             quiet, last = (quiet + 1 if is_idle else 0), revision
+            if quiet >= _QUIET_POLLS:
+                return
 
     def _running(self) -> tuple[ApiServer, asyncio.AbstractEventLoop]:
         if self._server is None or self._loop is None:

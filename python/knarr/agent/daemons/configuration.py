@@ -191,7 +191,7 @@ class Configuration:
     def _dump(self, config: Table) -> str:
         """Return the configuration as the installed containerd understands it. Blocks. Raises ValueError."""
         try:
-            with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".toml") as file:
+            with tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
                 file.write(drop_ins.to_toml(config) + "\n")
                 file.flush()
                 command = [find_program(self.binary) or self.binary, "--config", file.name, "config", "dump"]

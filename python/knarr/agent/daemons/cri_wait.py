@@ -1,9 +1,7 @@
 """Waits for a CRI runtime that is starting."""
 
-import asyncio
-import time
-
 from knarr.kits.deadline import Deadline
+from knarr.kits.polling import Polls
 from knarr.kits.system.process import Process
 
 from ..errors import AgentError
@@ -18,10 +16,10 @@ async def wait_for_cri(endpoint: str, process: Process | None = None) -> None:
     """Wait until the runtime responds. Raises AgentError with the last error. If `process` is given, the wait ends
     when that process exits, and is extended while the process is busy."""
     runtime = CriRuntime(endpoint)
-    began = time.monotonic()
     deadline = Deadline(STALL_SECONDS, processes=lambda: [process])
     try:
-        while True:
+        # Poll less often over time, to leave a slow host's CPU to the runtime.
+        async for _ in Polls(deadline, lambda: min(0.02 + deadline.elapsed_seconds / 50, 1.0)):
             try:
                 await runtime.info()
                 return
@@ -29,10 +27,9 @@ async def wait_for_cri(endpoint: str, process: Process | None = None) -> None:
                 if error.code == "Unimplemented":
                     hint = 'for containerd, remove "cri" from disabled_plugins in its config.toml, and restart it'
                     raise AgentError(f"the runtime on {endpoint} does not serve CRI v1: {error}", hint) from None
-                if deadline.expired() or (process is not None and not process.alive()):
-                    message = f"the runtime on {endpoint} does not respond: {error}"
-                    raise AgentError(message, "start it, or see its log") from None
-            # Poll less often over time, to leave a slow host's CPU to the runtime.
-            await asyncio.sleep(min(0.02 + (time.monotonic() - began) / 50, 1.0))
+                message = f"the runtime on {endpoint} does not respond: {error}"
+            if process is not None and not process.alive():
+                break
+        raise AgentError(message, "start it, or see its log")
     finally:
         await runtime.close()

@@ -62,7 +62,7 @@ def command(
         results = report.load_result(scenario[1]), report.load_result(scenario[2])
         echo(report.format_comparison(*results))
         if html is not None:
-            Path(html).write_text(html_report.comparison_page(*results), encoding="utf-8")
+            Path(html).write_text(html_report.comparison_page(*results))
         return
     if scenario[0] == "clean":
         if len(scenario) != 1 or {*flags} & {"output", "html", "yes_load_this_server", *given}:
@@ -83,7 +83,7 @@ def command(
         nonlocal held
         held = result["held"]
         if html is not None:
-            Path(html).write_text(html_report.render_page(result), encoding="utf-8")
+            Path(html).write_text(html_report.render_page(result))
         print_data(json.dumps(result) if output == "json" else report.format_result(result))
 
     asyncio.run(run(chosen, connection, say_on_stderr, show, yes_load_this_server))

@@ -27,6 +27,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import controller_of, has_ended, is_ready, is_terminating, namespaced_name
+from knarr.kits.polling import Polls
 from knarr.kits.restic import ResticError
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import format_micro_time, format_time
@@ -255,7 +256,7 @@ class HostRestore:
         restored = {claim for claim, each in volumes.items() if host.label in left_behind(each)} - stranded
         deadline = Deadline(PODS_SECONDS_MAX)
         shown_at = -math.inf
-        while True:
+        async for _ in Polls(deadline, POLL_SECONDS):
             users = [pod for pod in await objects.pods_of(self._client, restored) if not is_terminating(pod)]
             unused = restored.difference(*map(objects.claims_of, users))
             users = [pod for pod in users if not objects.claims_of(pod) & stranded]
@@ -264,13 +265,13 @@ class HostRestore:
             if not waiting:
                 break
             deadline.progress(len(waiting))
-            if deadline.expired():
-                message = f"the claims are restored, but this is not ready: {format_names(waiting)}"
-                raise Refusal(message, "see `knarr why -A`")
             if time.monotonic() - shown_at > REMINDER_SECONDS:
                 self._say(f"waiting for {format_names(waiting)} to be ready")
                 shown_at = time.monotonic()
-            await asyncio.sleep(POLL_SECONDS)
+        else:
+            raise Refusal(
+                f"the claims are restored, but this is not ready: {format_names(waiting)}", "see `knarr why -A`"
+            )
         for pod in users:
             self._say(f"pod {namespaced_name(pod)} is ready on node {pod['spec']['nodeName']}")
         if unused:

@@ -572,7 +572,7 @@ class Supervisor:
 def log_command(config: Config, message: str, **fields: object) -> None:
     """Append a command's action to the supervisor's log, unless the host has no logs yet or the write fails."""
     record = log.makeRecord(log.name, logging.INFO, "", 0, message, (), None, extra=fields)
-    with suppress(OSError), open(config.paths.log("supervisor"), "a", encoding="utf-8", opener=open_private) as file:
+    with suppress(OSError), open(config.paths.log("supervisor"), "a", opener=open_private) as file:
         file.write(log_format.line_formatter().format(record) + "\n")
 
 

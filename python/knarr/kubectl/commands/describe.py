@@ -24,11 +24,7 @@ def _describe(session: Session, line: Line) -> None:
         raise CommandError(f"You must specify the type of resource to describe. {listing}")
     errors: dict[str, Exception] = {}  # by their text, so that each is shown once
     printed = False
-    renderers = [
-        render
-        for target in find_targets(session, line, lists=True)
-        for render in _description_renderers(session, line, target)
-    ]
+    renderers = [*_description_renderers(session, line, target) for target in find_targets(session, line, lists=True)]
     with_events = flags.show_events if flags.is_given("show-events") else len(renderers) == 1
     for render in renderers:
         try:

@@ -98,9 +98,7 @@ async def move(
     agrees: Callable[[str], bool] | None = None,
 ) -> None:
     """Move claims to a node. A pod's volumes must be on one node, so they move together, in one task."""
-    under_way = {
-        claim for task in await tasks.list_tasks(client) if not task.has_ended for claim in task.request.claims
-    }
+    under_way = {*task.request.claims for task in await tasks.list_tasks(client) if not task.has_ended}
     # Do not check a claim that a task is working on, because its PersistentVolume is briefly absent during a move.
     for claim in set(claims) - under_way:
         await objects.require_volume(client, claim)

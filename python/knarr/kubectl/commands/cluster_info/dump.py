@@ -34,7 +34,7 @@ def _redirect_output(directory: str, name: str) -> Iterator[None]:
     previous = os.umask(0o077)  # Logs and pods may contain secrets.
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        with path.open("w", encoding="utf-8") as file, redirect_stdout(file):
+        with path.open("w") as file, redirect_stdout(file):
             yield
     finally:
         os.umask(previous)
