@@ -6,7 +6,6 @@ the settings. Roles use only the saved contents.
 """
 
 import dataclasses
-import importlib
 import json
 import os
 from collections.abc import Callable, Mapping
@@ -16,14 +15,17 @@ lazy import hashlib  # loads OpenSSL
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.host_config import DEFAULTS, SECURITY, Config
 from knarr.settings.setting import FileField, describe_value, flag_of
+lazy from knarr.client import audit_files
+lazy from knarr.cluster.settings import admission, authentication
 lazy from knarr.cluster.settings.admission import manifest_fingerprints  # loads the core
 
-READERS: Final[dict[FileField, str]] = {
-    "authentication_config": "knarr.cluster.settings.authentication:read_file",
-    "oidc_ca_file": "knarr.cluster.settings.authentication:read_ca",
-    "admission_control_config_file": "knarr.cluster.settings.admission:read_file",
-    "audit_policy_file": "knarr.client.audit_files:read_policy",
-    "audit_webhook_config_file": "knarr.client.audit_files:read_webhook",
+# The lambdas keep the imports lazy.
+READERS: Final[dict[FileField, Callable[[str], str]]] = {
+    "authentication_config": lambda path: authentication.read_file(path),
+    "oidc_ca_file": lambda path: authentication.read_ca(path),
+    "admission_control_config_file": lambda path: admission.read_file(path),
+    "audit_policy_file": lambda path: audit_files.read_policy(path),
+    "audit_webhook_config_file": lambda path: audit_files.read_webhook(path),
 }
 """The reader of each setting's file. It validates the file, and returns its content with all referenced files inlined,
 or raises ValueError with the line. Paths without a reader may differ between masters, as long as all are set."""
@@ -138,9 +140,7 @@ def _file_paths(config: Config) -> dict[FileField, str]:
 
 
 def _read(field: FileField, path: str) -> str:
-    module, _, function = READERS[field].partition(":")
     try:
-        content: str = getattr(importlib.import_module(module), function)(path)
+        return READERS[field](path)
     except ValueError as error:
         raise Refusal(str(error), f"correct the file of {flag_of(field)}") from None
-    return content
