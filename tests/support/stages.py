@@ -6,8 +6,14 @@ Each entry is the beginning of test ids, relative to tests/. * stands for any te
 import re
 from pathlib import Path
 
-LONG = [line for line in (Path(__file__).parents[1] / "long.txt").read_text().splitlines() if line and line[0] != "#"]
-# `quick` leaves these to the stage `python`. They search at random, run mypy, start many servers or wait.
+
+def _read(name: str) -> list[str]:
+    return [line for line in (Path(__file__).parents[1] / name).read_text().splitlines() if line and line[0] != "#"]
+
+
+LONG = _read("long.txt")
+SYSTEM = _read("system.txt")
+# `quick` leaves these out. They search at random, run mypy, start many servers or wait.
 SLOW = [
     "unit/load/test_isolation.py",
     "unit/load/test_run.py",
@@ -17,8 +23,7 @@ SLOW = [
     "unit/controllers/*/test_*_safety.py",
     "unit/controllers/test_large_objects.py",
     "unit/controllers/test_server.py",
-    "tidy/test_core.py",
-    "tidy/test_generated.py",
+    "tidy/test_types.py",
     "tidy/test_suite.py::test_every_script_and_benchmark_can_be_imported",
     "unit/agent/volumes/test_tokens.py::test_the_agent_renews_by_itself",
     "unit/apiserver/test_quota.py::test_history_is_compacted",
@@ -80,7 +85,7 @@ def _compile(entries: list[str]) -> re.Pattern[str]:
     return re.compile("|".join(f"(tests/{'.*'.join(map(re.escape, entry.split('*')))})" for entry in entries))
 
 
-_MARKERS = {"long": _compile(LONG), "slow": _compile(SLOW), "manual": _compile(["manual/"])}
+_MARKERS = {"long": _compile(LONG), "system": _compile(SYSTEM), "slow": _compile(SLOW), "manual": _compile(["manual/"])}
 _NEVER_FORKED = _compile(NEVER_FORKED)
 _ORDER = _compile(LONGEST_FILES)
 

@@ -3,6 +3,7 @@ modules, and compares the lists of tests with the tree."""
 
 import pkgutil
 import re
+import shutil
 import sys
 
 import pytest
@@ -36,14 +37,24 @@ def test_every_test_is_in_a_file_that_pytest_collects() -> None:
     assert [path for path in others if re.search(r"^ *(async )?def test_", path.read_text(), re.M)] == []
 
 
-@pytest.mark.parametrize("lines", [stages.LONG, stages.SLOW, stages.LONGEST_FILES], ids=["long", "slow", "longest"])
-def test_listed_tests_exist(lines: list[str]) -> None:
+@pytest.mark.parametrize("name", ["LONG", "SYSTEM", "SLOW", "LONGEST_FILES"])
+def test_listed_tests_exist(name: str) -> None:
     def exists(line: str) -> bool:
         files, _, test = line.partition("::")
-        name = re.split(r"[*\[]", test)[0]
-        return any(f"def {name}" in path.read_text() for path in TESTS.glob(files))
+        definition = "(def|class) " + re.split(r"[*\[:]", test)[0]
+        return any(re.search(definition, path.read_text()) for path in TESTS.glob(files))
 
-    assert [line for line in lines if not exists(line)] == []
+    assert [line for line in getattr(stages, name) if not exists(line)] == []
+
+
+@pytest.mark.parametrize("failing", ["", "first", "second"])
+def test_ci_runs_the_readmes_command_and_then_the_rest_even_after_a_failure(tmp_path, failing) -> None:
+    (tmp_path / "tests").mkdir()
+    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+    script = f'echo "[$*]"; call=${{1:+second}}; [ "${{call:-first}}" != "{failing}" ]'
+    (tmp_path / "tests" / "run.sh").write_text(script)
+    done = run(tmp_path / ".ci" / "run")
+    assert (done.out, done.code) == ("[]\n[lint tidy cluster rust]\n", 1 if failing else 0)
 
 
 def test_the_manual_tests_are_documented_and_run_weekly() -> None:

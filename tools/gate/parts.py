@@ -68,8 +68,8 @@ RELEASE_CAUSES: Final = ("crash", "wrong-password", "memory-limit", "unwritable-
 PARTS: Final = (
     Part(
         SUITE,
-        "KEEP_GOING=1 sh tests/run.sh",
-        (PYTEST_PASSED, *_stages_passed("lint", "python", "cluster", "rust")),
+        ".ci/run",
+        (PYTEST_PASSED, *_stages_passed("unit", "system", "lint", "tidy", "cluster", "rust")),
     ),
     Part(
         "verdicts",
