@@ -4,12 +4,14 @@ import gc
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import closing
 from pathlib import Path
 
 import hypothesis
 import pytest
+from hypothesis.internal import entropy
+from hypothesis.internal.conjecture import providers
 from knarr import _core
 from knarr.kits import clock
 lazy from knarr.agent.daemons.containerd import import_images
@@ -33,6 +35,20 @@ hypothesis.settings.register_profile(
     "untimed", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow], print_blob=True
 )
 hypothesis.settings.load_profile("untimed")
+# Hypothesis would parse all loaded modules for constants to try. A seed's cases would then depend on the earlier tests.
+pytest.MonkeyPatch().setattr(providers, "_get_local_constants", lambda: providers._local_constants)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Modules and collected tests stay to the end, so the garbage collector need not scan them, then or later."""
+    entropy._ensure_hypothesis_global_random()  # Hypothesis warns if only frozen objects refer to it.
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -41,11 +57,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         for marker in stages.markers(item.nodeid):
             item.add_marker(marker)
     items.sort(key=lambda item: stages.rank(item.nodeid))
-
-
-def pytest_collection_finish() -> None:
-    """Keep the garbage collector from scanning all modules and collected tests again and again."""
-    gc.freeze()
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -92,7 +92,9 @@ def importers() -> set[str]:
     """Files that import knarr._core, including imports only for the type checker."""
     found = set()
     for path in PACKAGE.rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
+        if "_core" not in (text := path.read_text()):
+            continue
+        for node in ast.walk(ast.parse(text)):
             if isinstance(node, ast.ImportFrom):
                 names = {f"{node.module}.{alias.name}" for alias in node.names} | {node.module or ""}
             elif isinstance(node, ast.Import):
@@ -112,9 +114,12 @@ def test_few_import_the_core() -> None:
     assert not strangers, f"{strangers} import knarr._core; see IMPORTERS"
 
 
-def test_the_stub_is_what_the_core_is() -> None:
+def test_the_stub_is_what_the_core_is(tmp_path: Path) -> None:
+    # stubtest has no cache, and would check all that knarr/__init__.py imports. The stub imports none of that.
+    (tmp_path / "mypy.ini").write_text("[mypy]\n[mypy-knarr]\nfollow_imports = skip\n")
     allowed = ROOT / "tests" / "tidy" / "stubtest.txt"
     command = [sys.executable, "-m", "mypy.stubtest", "knarr._core", "--concise", "--allowlist", str(allowed)]
+    command += ["--mypy-config-file", str(tmp_path / "mypy.ini")]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -131,7 +131,7 @@ changes = st.builds(
 )
 
 
-@settings(max_examples=60, derandomize=True, phases=[Phase.generate])  # shrinking takes minutes
+@settings(max_examples=60, phases=[Phase.generate])  # shrinking takes minutes
 @given(
     replicas=st.integers(1, 10),
     surge=st.sampled_from(["25%", 0, 1, 3, "100%"]),
