@@ -28,7 +28,14 @@ deb_is_installed() { [ -e $DEB_VENV/bin/knarr ]; }
 wheel_is_installed() { [ "$(readlink $COMMAND)" = $VENV/bin/knarr ]; }
 reject_switch() { fail "knarr is already installed from a $1" "first run sh $0 --uninstall, which keeps the data"; }
 
-# prepare_upgrade PREFIX VERSION: call it once the package is known to fit this host
+# check_upgrade PREFIX VERSION: it comes before any change. VERSION is the package's.
+check_upgrade() {
+    ! is_older "$2" $OLDEST_VERSION ||
+        fail "this script installs knarr $OLDEST_VERSION or later" "use the install.sh that came with the package"
+    case $2 in "$OLDEST_VERSION" | "$OLDEST_VERSION".*) ;; *) refuse_old_hosts "$1" ;; esac
+}
+
+# prepare_upgrade PREFIX: call it once the package is known to fit this host
 prepare_upgrade() {
     [ -n "$(masters_of "$1" $DATA_DIR)" ] || return 0
     if [ ! -e "$1/bin/knarr" ]; then
@@ -36,7 +43,6 @@ prepare_upgrade() {
         return
     fi
     is_master=1
-    warn_of_going_back "$1" $DATA_DIR "$2"
     [ -n "$no_snapshot" ] || save_snapshots "$1" $DATA_DIR
 }
 
@@ -47,9 +53,9 @@ install_deb() {
     architecture=$(dpkg --print-architecture)
     [ "$(dpkg-deb --field "$1" Architecture)" = "$architecture" ] ||
         fail "$package is for another architecture" "use the package for $architecture"
-    # The packages of 0.5 and earlier run on the distribution's python3.
-    dpkg-deb --field "$1" Depends | grep -q '^python3 ' || find_python $DOWNLOADED_PYTHON sys || need_python $DOWNLOADED_PYTHON
-    prepare_upgrade $DEB_VENV "$(dpkg-deb --field "$1" Version)"
+    check_upgrade $DEB_VENV "$(dpkg-deb --field "$1" Version)"
+    find_python $DOWNLOADED_PYTHON sys || need_python $DOWNLOADED_PYTHON
+    prepare_upgrade $DEB_VENV
     # The network is used only if a dependency is missing.
     if ! plan=$(apt_install --simulate "$1" 2>&1) || echo "$plan" | grep '^Inst ' | grep -qv '^Inst knarr '; then
         apt_update
@@ -64,9 +70,9 @@ install_wheel() {
     knarr-*_"$(uname -m)".whl) ;;
     *) fail "$package is not a knarr wheel for $(uname -m)" "pip needs the wheel's original file name" ;;
     esac
-    case ${1##*/} in knarr-*-cp311-*) select_old_pythons ;; esac
+    check_upgrade $VENV "$(echo "${1##*/}" | cut -d- -f2)"
     need_python $DOWNLOADED_PYTHON
-    prepare_upgrade $VENV "$(echo "${1##*/}" | cut -d- -f2)"
+    prepare_upgrade $VENV
     # shellcheck disable=SC2119
     runtime_packages
     say "installing knarr into $VENV"

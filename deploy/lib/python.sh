@@ -1,27 +1,20 @@
 # Finds a supported Python: one in PATH, else the distribution's, else one that uv downloads.
 
 PYTHON_VERSION=3.15
-# Those that are accepted, in the order of preference. PYTHON_VERSION is the one to install.
-PYTHON_VERSIONS=$PYTHON_VERSION
 UV_REQUIREMENT='uv>=0.14.1,<1'
 # A service must not depend on a Python in somebody's home directory. The packages look only in these two places.
 SYSTEM_PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 DOWNLOADED_PYTHON=/opt/knarr/cpython
 
-# select_old_pythons: from now on, only those that 0.5 and earlier were tested with, in the order that they chose
-select_old_pythons() { PYTHON_VERSION=3.14 PYTHON_VERSIONS='3.11 3.12 3.13 3.14'; }
-
-# is_supported_python PROGRAM MODULE. Ubuntu 22.04's python3.11 is only a release candidate.
+# is_supported_python PROGRAM MODULE
 is_supported_python() {
-    "$1" -I -c "import sys, $2
-sys.exit('%d.%d' % sys.version_info[:2] not in '$PYTHON_VERSIONS'.split() or sys.version_info < (3, 11, 2))" 2>/dev/null
+    "$1" -I -c "import sys, $2; sys.exit('%d.%d' % sys.version_info[:2] != '$PYTHON_VERSION')" 2>/dev/null
 }
 
 # find_python DIRECTORY [MODULE]: sets $PYTHON. DIRECTORY is where an earlier run may have downloaded one.
 # It must have MODULE. The default is the one that virtual environments need, which Debian packages separately.
 find_python() {
-    # shellcheck disable=SC2046,SC2086
-    for PYTHON in $(printf 'python%s\n' $PYTHON_VERSIONS) python3 "$1"/cpython-*/bin/python3; do
+    for PYTHON in "python$PYTHON_VERSION" python3 "$1"/cpython-*/bin/python3; do
         ! is_supported_python "$PYTHON" "${2:-ensurepip}" || return 0
     done
     return 1

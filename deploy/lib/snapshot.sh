@@ -36,20 +36,6 @@ save_snapshot() {
 }$saved
 }
 
-# warn_of_going_back PREFIX DEFAULT_DIRECTORY VERSION: 0.5 treats the volume backups of later releases differently
-warn_of_going_back() {
-    case $3 in 0.5 | 0.5[!0-9]*) ;; *) return 0 ;; esac
-    case $("$1/bin/knarr" --version </dev/null | grep -o '[0-9][0-9.]*' | head -n1) in 0.[0-5].*) return 0 ;; esac
-    masters_of "$1" "$2" | while read -r directory; do
-        grep -qs '"volume_backup_dir": *"' "$directory/config.json" || continue
-        say "warning: the master in $directory makes volume backups. Change its settings before you start $3:"
-        cat >&2 <<END
-    If a claim has knarr.dev/backup-every, make volume-backup-retention four times as high, or backups are deleted.
-    If you have saved their password, put it into a volume-backup-password-file, or no backup can be made or restored.
-END
-    done
-}
-
 # say_way_back SCRIPT
 say_way_back() {
     cat >&2 <<END

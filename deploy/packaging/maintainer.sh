@@ -11,7 +11,7 @@ require_python() {
             "install the package with install.sh, which downloads it, or provide /usr/local/bin/python$PYTHON_VERSION"
 }
 
-# link_python: completes the virtual environment. In 0.5 these two files belong to the package, and dpkg replaces them.
+# link_python: completes the virtual environment
 link_python() {
     require_python
     interpreter=$(realpath "$(command -v "$PYTHON")")
@@ -20,7 +20,11 @@ link_python() {
 }
 
 # It runs before any file is unpacked, so a refusal leaves the installed release as it is.
-preinst() { [ "$1" = abort-upgrade ] || require_python; }
+preinst() {
+    [ "$1" != abort-upgrade ] || return 0
+    refuse_old_hosts $PREFIX
+    require_python
+}
 
 postinst() {
     link_python

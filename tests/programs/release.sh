@@ -16,7 +16,7 @@ if [ ! -e "$release/.venv/built" ]; then
     mkdir -p "$release"
     git archive "$commit" | tar -x -C "$release"
     # Its own script might take a Python that is newer than the release. Any Rust from the release's minimum on will do.
-    case $1 in 0.[1-5]) select_old_pythons ;; esac
+    case $1 in 0.[1-5]) PYTHON_VERSION=3.11 ;; esac
     need_python "$PWD/.cache/python"
     "$PYTHON" -m venv --clear "$release/.venv"
     env -u CARGO_TARGET_DIR BUILD_ONLY=1 sh "$release/deploy/up.sh" >&2

@@ -98,7 +98,7 @@ def check(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object], restor
     problems = {node["metadata"]["name"]: problem for node in nodes if (problem := ipv6.node_problem(node))}
     if problems:
         lines = (f"node {name} cannot have IPv6: {problem}" for name, problem in problems.items())
-        hint = "upgrade or repair each, and restart knarr there; or `knarr host remove` it. Nothing was changed"
+        hint = "repair each, and restart knarr there; or `knarr host remove` it. Nothing was changed"
         raise Refusal("\n".join(lines), hint)
     capacity, waiting = _capacity(added), sum(map(ipv6.awaits_range, nodes))
     if capacity < waiting:

@@ -42,6 +42,7 @@ lazy from knarr import checks
 lazy from knarr.agent import AgentError, end_lost_node, remove_node
 lazy from knarr.cluster import store_guard
 lazy from knarr.cluster.api import majority
+lazy from knarr.cluster.api.old_masters import refuse_old_master
 lazy from knarr.cluster.documents import StartReport
 lazy from knarr.cluster.pki import key_file
 lazy from knarr.cluster.pki.prepare import prepare
@@ -164,7 +165,9 @@ def prepare_start(config: Config) -> None:
     detached supervisor does not need them and should not load them."""
 
     def check_store() -> None:
-        store_guard.check(config)
+        for peer in store_guard.check(config):
+            if peer.ready:  # An old master without a majority is left behind, and must not hold up the others.
+                refuse_old_master(f"https://{peer.address}", (config.paths.pki / "ca.crt").read_bytes())
 
     try:
         run_preflight(config, say_on_stderr)

@@ -16,7 +16,6 @@ from knarr.kits.objects import Object
 from knarr.network.family import family_of
 from knarr.network.pod_routes.pod_ranges import (
     ANNOTATION,
-    FOLLOWS_RANGES_ANNOTATION,
     NAMESPACE,
     added_ranges,
     parse_range,
@@ -31,7 +30,6 @@ if TYPE_CHECKING:
 
 NAMESPACE_PATH = f"/api/v1/namespaces/{NAMESPACE}"
 MASTER_HINT, OTHER_RANGE_HINT = "run it on a master", "use another range"
-KNARR_NODE = "knarr.dev/volumes"
 """An annotation that every agent sets, and no kubelet."""
 RESERVED = tuple(map(IPv4Network, ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4")))
 WARNING_SHARE = 0.8
@@ -116,7 +114,7 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> bool:
     """Whether Nodes already have subnets of the range. Raises Refusal."""
     is_in_use = False
     for node in list_nodes(config):
-        name, annotations = node["metadata"]["name"], node["metadata"].get("annotations") or {}
+        name = node["metadata"]["name"]
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore_warning) if address in network]:
             raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", OTHER_RANGE_HINT)
@@ -128,8 +126,6 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> bool:
                 alternative = ", or --restore if this one was added before and lost" if may_be_reserved else ""
                 raise Refusal(f"{network} overlaps {own}, the pod range of node {name}", OTHER_RANGE_HINT + alternative)
             is_in_use = True
-        if _node_ranges(node) and KNARR_NODE in annotations and FOLLOWS_RANGES_ANNOTATION not in annotations:
-            raise Refusal(f"node {name} runs a release that would not route {network}", "upgrade or delete it first")
     return is_in_use
 
 

@@ -120,14 +120,14 @@ def superseded_error(record: GroupRecord) -> Refusal:
     return Refusal(message, f"{REPLACE_HINT}. {mistake}")
 
 
-def check(config: Config) -> None:
+def check(config: Config) -> list[peers.Peer]:
     """Before a start: check this master's files, then ask the other masters whether this master has been superseded
-    or duplicated. Raises Refusal."""
+    or duplicated. Returns the masters that have responded. Raises Refusal."""
     if problem := local_file_problem(config):
         raise problem
     record = group_record.read(config) if config.master else None
     if record is None:
-        return
+        return []
     moved_from = [record.address] if record.address not in ("", masters.own_address(config)) else []
     responding = peers.probe(config, [*peers.peer_addresses(config), *moved_from])
     if later := peers.find_successor_peer(record, responding):
@@ -138,6 +138,7 @@ def check(config: Config) -> None:
     for peer in responding:
         if peer.address in moved_from and peer.group == record.group and peer.member == record.member:
             raise duplicate_master_error(config.node_name, peer.address.rpartition(":")[0])
+    return responding
 
 
 def duplicate_master_error(name: str, address: str) -> Refusal:

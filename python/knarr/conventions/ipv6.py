@@ -14,14 +14,12 @@ POD_RANGES: Final = "knarr.dev/pod-ranges-ipv6"  # Canonical CIDRs, separated by
 # The prefix length of each node's subnet within the IPv6 pod ranges.
 NODE_PREFIX: Final = "knarr.dev/node-cidr-mask-size-ipv6"
 SUPPORT: Final = "knarr.dev/ipv6"
-"""An annotation of a Node: `READY`, or the reason why its pods cannot have IPv6. Release 0.4 does not set it."""
+"""An annotation of a Node: `READY`, or the reason why its pods cannot have IPv6."""
 READY: Final = "ready"
-EARLIER_VERSION: Final = "it runs a release without IPv6"
 
 NODE_PREFIX_DEFAULT: Final = 64
 _NODE_PREFIX_MAX: Final = 126  # The API server rejects longer prefixes.
 _RANGE_PREFIX_MIN: Final = 8
-_KNARR_NODE: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet does.
 
 Object = Mapping[str, Any]
 
@@ -89,10 +87,7 @@ def awaits_range(node: Object) -> bool:
 
 def node_problem(node: Object) -> str:
     """Why this node's pods cannot have IPv6. Returns "" if they can, or if the node runs a kubelet."""
-    annotations = annotations_of(node)
-    if is_ready(node) or (SUPPORT not in annotations and _KNARR_NODE not in annotations):
-        return ""
-    return annotations.get(SUPPORT) or EARLIER_VERSION
+    return "" if is_ready(node) else annotations_of(node).get(SUPPORT, "")
 
 
 def slim_node(node: Object) -> dict[str, Any]:

@@ -1,7 +1,6 @@
-"""Each agent publishes the settings on which hosts must agree, in an annotation of its Node. Hosts of release 0.5
-publish none.
+"""Each agent publishes the settings on which hosts must agree, in an annotation of its Node.
 
-    knarr.dev/shared-settings: {"cluster-domain": "cluster.local", "logs-store": "fingerprint 3f2a9c1b", ...}
+knarr.dev/shared-settings: {"cluster-domain": "cluster.local", "logs-store": "fingerprint 3f2a9c1b", ...}
 """
 
 import json
@@ -14,7 +13,7 @@ ANNOTATION: Final = "knarr.dev/shared-settings"
 
 
 def settings_annotation(values: Mapping[str, str]) -> dict[str, str]:
-    return {ANNOTATION: json.dumps(values, sort_keys=True)} if values else {}
+    return {ANNOTATION: json.dumps(values, sort_keys=True)}
 
 
 def settings_of(node: Object) -> dict[str, str]:

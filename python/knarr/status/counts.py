@@ -1,14 +1,21 @@
 """Counts nodes and pods for `knarr status`. Only one page of each list is read, however large the cluster is."""
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from knarr.cluster.config import Config
+from knarr.conventions.faults import FaultType, Finding
+from knarr.conventions.old_hosts import OLDEST_VERSION, is_old_node
+from knarr.kits.objects import name_of
+from knarr.status.conflicts import format_some_names
+from knarr.status.findings import CLUSTER
 from knarr.status.reads import read
 
 if TYPE_CHECKING:
     from knarr.status.document import Count, Counts
 
 _PAGE_SIZE: Final = 500
+VERSION_TOO_OLD: Final = FaultType("ReleaseTooOld")
 
 
 def status(config: Config) -> Counts:
@@ -18,7 +25,10 @@ def status(config: Config) -> Counts:
     """
     counts: Counts = {}
     if config.master:
-        counts["nodes"] = _count(read(config, f"/api/v1/nodes?limit={_PAGE_SIZE}"))
+        nodes = read(config, f"/api/v1/nodes?limit={_PAGE_SIZE}")
+        counts["nodes"] = _count(nodes)
+        if too_old := [name_of(each) for each in nodes.get("items") or () if is_old_node(each)]:
+            counts["nodes"]["tooOld"] = too_old
     selector = "" if config.master else f"&fieldSelector=spec.nodeName={config.node_name}"
     counts["pods"] = _count(read(config, f"/api/v1/pods?limit={_PAGE_SIZE}{selector}"))
     return counts
@@ -34,6 +44,13 @@ def _count(page: dict[str, Any]) -> Count:
         "ready": sum((each.get("type"), each.get("status")) == ("Ready", "True") for each in conditions),
         "completed": sum(each.get("phase") == "Succeeded" for each in statuses),
     }
+
+
+def faults(counts: Counts) -> Iterator[Finding]:
+    if "nodes" in counts and (names := counts["nodes"].get("tooOld")):
+        message = f"the knarr on {format_some_names(names)} is older than {OLDEST_VERSION}, and is not supported"
+        hint = f"upgrade it to {OLDEST_VERSION} first. If a host is gone for good, run `knarr host remove NAME`"
+        yield VERSION_TOO_OLD.finding(CLUSTER, message, hint)
 
 
 def lines(counts: Counts, role: str) -> list[str]:

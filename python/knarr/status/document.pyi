@@ -34,12 +34,13 @@ class Role(TypedDict):
     memoryBytes: int
     cpuSeconds: float
     restarts: int
-    version: NotRequired[str]  # "" for release 0.3 and earlier ones
+    version: NotRequired[str]
     stopping: NotRequired[bool]
     starting: NotRequired[str]  # the last line of the role's log
 
 class Count(TypedDict):
     total: int
+    tooOld: NotRequired[list[str]]  # the nodes whose knarr is too old
     ready: NotRequired[int]
     completed: NotRequired[int]
 
@@ -72,7 +73,6 @@ class SecurityStatus(TypedDict):
 class Parts(TypedDict):
     disabled: list[str]
     conflicts: dict[str, str]
-    tooOld: list[str]
     pending: list[str]
     logsNotSent: bool
     stubDomainsIgnored: bool

@@ -73,7 +73,7 @@ def find_problem(wanted: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object]
         return None
     if problems := {each["metadata"]["name"]: why for each in nodes if (why := ipv6.node_problem(each))}:
         message = f"pods get only IPv4 on {format_some_names(list(problems))}: {next(iter(problems.values()))}"
-        return Refusal(message, "upgrade or repair that host, and restart knarr there; see `knarr check` on it")
+        return Refusal(message, "repair that host, and restart knarr there; see `knarr check` on it")
     if waiting := [each["metadata"]["name"] for each in nodes if ipv6.awaits_range(each)]:
         hint = "see `knarr ranges list`; add a range if they are full, or else add the same one again"
         return Refusal(f"pods get only IPv4 on {format_some_names(waiting)}, for lack of an IPv6 range", hint)

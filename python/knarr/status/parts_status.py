@@ -6,13 +6,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.config import DEFAULTS, Config
-from knarr.cluster.pod_ranges import KNARR_NODE
 from knarr.cluster.settings import synced
 from knarr.conventions import node_reports
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
 from knarr.conventions.node_faults import pod_traffic_problem
-from knarr.conventions.old_node_reports import POD_TRAFFIC
-from knarr.kits.api_level import KUBERNETES
+from knarr.conventions.old_hosts import AGENT_ANNOTATION
 from knarr.kits.objects import Object, name_of
 from knarr.settings import registration
 from knarr.settings.parsing import PARTS
@@ -27,7 +25,6 @@ CONFLICTS: Final = "knarr.dev/conflicts"  # See agent/node/conflicts.py.
 _NODES: Final = "/api/v1/nodes"
 _MASTER: Final = "node-role.kubernetes.io/control-plane"
 PART_REPLACED: Final = FaultType("PartConflict", "warning")
-VERSION_TOO_OLD: Final = FaultType("ReleaseTooOld")
 LOGS_NOT_SENT: Final = FaultType("LogsNotSent")
 STUB_DOMAINS_IGNORED: Final = FaultType("StubDomainsIgnored")
 OTHER_PROVIDER_ID: Final = FaultType("OtherProviderID")
@@ -39,7 +36,6 @@ def of_settings(config: Config) -> Parts:
     return {
         "disabled": list(config.disable),
         "conflicts": {},
-        "tooOld": [],
         "pending": [],
         "logsNotSent": "log-store" in config.disable and bool(config.logs_store or config.logs_forward),
         "stubDomainsIgnored": "dns" in config.disable and bool(config.dns_stub_domains),
@@ -64,10 +60,7 @@ def status(config: Config, own: Object, reporting: list[Object]) -> Parts:
         for part, find_replacement in FINDERS.items():
             if part not in config.disable and (text := find_replacement(config)):
                 parts["conflicts"][part] = text
-        for node in _nodes_with_other_settings(config):
-            is_old = node["status"]["nodeInfo"]["kubeletVersion"] != f"v{KUBERNETES}"
-            names = parts["tooOld"] if is_old else parts["pending"]
-            names.append(node["metadata"]["name"])
+        parts["pending"] = list(map(name_of, _nodes_with_other_settings(config)))
     spec = own.get("spec") or {}
     parts["awaitsCloud"] = any(each["key"] == registration.UNINITIALIZED for each in spec.get("taints") or ())
     if config.provider_id and spec.get("providerID", config.provider_id) != config.provider_id:
@@ -81,7 +74,6 @@ def _node_conflicts(nodes: list[Object]) -> dict[str, str]:
         with suppress(ValueError, KeyError, AttributeError):
             for part, text in json.loads(node["metadata"]["annotations"][CONFLICTS]).items():
                 by_part.setdefault(part, {})[node["metadata"]["name"]] = str(text)
-    by_part.pop(POD_TRAFFIC, None)
     return {
         part: f"on {format_some_names(list(texts))}, {next(iter(texts.values()))}" for part, texts in by_part.items()
     }
@@ -107,7 +99,7 @@ def _nodes_with_other_settings(config: Config) -> list[Object]:
     return [
         each
         for each in nodes
-        if KNARR_NODE in each["metadata"].get("annotations", {})
+        if AGENT_ANNOTATION in each["metadata"].get("annotations", {})
         and (concerns_agents or each["metadata"].get("labels", {}).keys() & {_MASTER, synced.LABEL})
     ]
 
@@ -122,8 +114,6 @@ def lines(parts: Parts) -> Iterator[str]:
         yield f"network     {parts['podTraffic']['message']}"
     if parts["pending"]:
         yield f"settings    not yet in effect on {format_some_names(parts['pending'])}"
-    if parts["tooOld"]:
-        yield f"settings    ignored by the earlier release on {format_some_names(parts['tooOld'])}"
 
 
 def _describe_conflict(parts: Parts, part: str) -> tuple[str, str]:
@@ -136,11 +126,6 @@ def faults(parts: Parts, host: ObjectRef) -> Iterator[Finding]:
     """The faults of the built-in parts. Faults of pod traffic are omitted, because the Nodes' findings cover them."""
     for part in parts["conflicts"]:
         yield PART_REPLACED.finding(CLUSTER, *_describe_conflict(parts, part), fields={"part": part})
-    if parts["tooOld"]:
-        message = (
-            f"the release on {format_some_names(parts['tooOld'])} cannot obey the cluster's settings, such as `disable`"
-        )
-        yield VERSION_TOO_OLD.finding(CLUSTER, message, "upgrade knarr there")
     if parts["logsNotSent"]:
         hint = "remove log-store from `disable`, or set logs.store and logs.forward to none"
         yield LOGS_NOT_SENT.finding(host, "no logs are sent to their receivers, because the log store is off", hint)

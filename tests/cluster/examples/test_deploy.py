@@ -183,12 +183,6 @@ def test_a_failed_download_of_python_says_what_to_do(bare: Path, release: str) -
     )
 
 
-def test_an_old_release_does_not_get_todays_python(bare: Path) -> None:
-    program(bare, "python3", f'exec {sys.executable} "$@"')
-    assert library(bare, "find_python cache").code == 0
-    assert library(bare, "select_old_pythons; find_python cache").code == 1
-
-
 def old_environment(checkout: Path, name: str) -> Path:
     """A working virtual environment of Python 3.11, and a python3.15 that makes new ones."""
     venv = checkout / name

@@ -1,11 +1,9 @@
 """Goal: install.sh saves a snapshot of a master before it changes anything, and stops if it cannot. Method: its shell
 functions, with a real master whose program is this checkout's."""
 
-import json
 import stat
 from pathlib import Path
 
-import pytest
 from knarr import _core
 
 from tests.support.clusters import KNARR, ROOT, Done, cluster, run
@@ -35,26 +33,3 @@ def test_a_host_without_a_store_needs_no_snapshot(tmp_path: Path) -> None:
     (tmp_path / "config.json").touch()
     done = save_snapshots(tmp_path)
     assert done.code == 0 and "saving" not in done.err
-
-
-@pytest.mark.parametrize(
-    ("installed", "wanted", "backups", "is_warned"),
-    [
-        ("0.6.0", "0.5.0", "/mnt/backups", True),
-        ("0.6.0", "0.5.0", None, False),
-        ("0.6.0", "0.50.0", "/mnt/backups", False),
-        ("0.5.0", "0.5.1", "/mnt/backups", False),
-    ],
-)
-def test_going_back_warns_of_what_the_old_release_does_to_backups(
-    tmp_path: Path, installed: str, wanted: str, backups: str | None, is_warned: bool
-) -> None:
-    for name in ("bin", "store"):
-        (tmp_path / name).mkdir()
-    (tmp_path / "bin/knarr").write_text(f"#!/bin/sh\necho knarr {installed}\n")
-    (tmp_path / "bin/knarr").chmod(0o755)
-    (tmp_path / "config.json").write_text(json.dumps({"volume_backup_dir": backups}))
-    sources = "; ".join(f". {ROOT}/deploy/lib/{name}.sh" for name in ("messages", "snapshot"))
-    commands = f'set -eu; {sources}; data_directories() {{ :; }}; warn_of_going_back "$1" "$1" "$2"'
-    done = run("sh", "-c", commands, "sh", tmp_path, wanted)
-    assert done.code == 0 and ("volume-backup-retention" in done.err) == is_warned

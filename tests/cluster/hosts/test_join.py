@@ -219,14 +219,14 @@ def request_certificates(master: Cluster, name: str, address: str, renewal: bool
     requests = {file: create_signing_request(make_key()) for file in ("agent", "kubelet", "proxy")}
     body = {"name": name, "address": address, "requests": requests}
     if not renewal:
-        return master.http("POST", "/knarr/v1/join", body)
+        return master.http("POST", "/knarr/v1/join", body | {"knownSettings": []})
     node = {"Impersonate-User": f"system:node:{name}", "Impersonate-Group": "system:nodes"}
     return master.http("POST", "/knarr/v1/certificates", body, headers=node)
 
 
-def test_a_host_of_0_4_gets_only_the_settings_that_it_knows(master: Cluster) -> None:
-    code, response = request_certificates(master, "of-0-4", "127.77.3.10")
-    assert code == 200 and "cluster_cidr" in response["settings"] and "cluster_id" not in response["settings"]
+def test_a_host_of_0_4_is_refused(master: Cluster) -> None:
+    code, response = master.http("POST", "/knarr/v1/join", {"name": "of-0-4", "address": "127.77.3.10"})
+    assert code == 422 and "upgrade it to 0.6 first" in response["message"]
 
 
 def register(master: Cluster, name: str, *addresses: str) -> None:

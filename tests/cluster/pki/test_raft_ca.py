@@ -45,12 +45,11 @@ def test_a_member_certificate_has_no_rights_at_the_api(master: Cluster) -> None:
     assert master.http("GET", "/api", user="raft")[0] == 401
 
 
-@pytest.mark.parametrize("abilities", [{}, {"raftCA": True}], ids=["0.2", "0.3"])
-def test_a_master_of_an_earlier_release_cannot_join(master: Cluster, abilities: dict) -> None:
+def test_a_master_of_an_earlier_release_cannot_join(master: Cluster) -> None:
     token = run(KNARR, "token", "create", "--master", "--data-dir", master.data_dir).out.strip()
     authority = (master.data_dir / "pki/ca.crt").read_text()
-    request = {"name": "older", "address": OTHER, "member": f"{OTHER}:6444", **abilities}
-    with pytest.raises(Refusal, match="older version of knarr than the masters; upgrade it first"):
+    request = {"name": "older", "address": OTHER, "member": f"{OTHER}:6444", "featureLevel": 6}
+    with pytest.raises(Refusal, match=r"older than 0\.6; upgrade it to 0\.6 first"):
         request_join(f"https://{ADDRESS}:{master.port}", authority, token, request)
     members = json.loads(run(KNARR, "member", "list", "-o", "json", "--data-dir", master.data_dir).out)
     assert [each["name"] for each in members] == [master.node]

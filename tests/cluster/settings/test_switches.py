@@ -77,11 +77,6 @@ def test_a_change_on_one_master_reaches_all_hosts_and_no_restart_undoes_it(tmp_p
             send(first, "DELETE", SECRET)
             stored = eventually(lambda: send(first, "GET", SECRET))["data"]["settings"]
             assert json.loads(base64.b64decode(stored))["disable"]["value"] == ["load-balancer", "log-store"]
-
-            metadata = {"name": "old", "annotations": {"knarr.dev/volumes": "/v"}}
-            old = {"metadata": metadata, "status": {"nodeInfo": {"kubeletVersion": "v1.0.0"}}}
-            send(first, "POST", "/api/v1/nodes", old)
-            assert status(first)["parts"]["tooOld"] == ["old"]
             assert first.down().code == second.down().code == 0
 
         done = run(KNARR, "snapshot", "restore", snapshot, "--data-dir", first.data_dir)

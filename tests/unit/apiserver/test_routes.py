@@ -82,10 +82,10 @@ def test_no_route_of_knarr_makes_a_change_in_a_dry_run(server: ApiServer) -> Non
 
 @pytest.mark.parametrize(
     "field",
-    ["settingsOnly", "replaces", "raftCA", "member", "featureLevel", "security", "knownSettings", "kind", "apiVersion"],
+    ["settingsOnly", "replaces", "member", "featureLevel", "security", "knownSettings", "kind", "apiVersion"],
 )
 def test_a_wrong_type_in_a_request_to_join_is_not_taken_as_absent(server: ApiServer, field: str) -> None:
-    right = {"settingsOnly": bool, "replaces": bool, "raftCA": bool, "featureLevel": int, "security": dict}
+    right = {"settingsOnly": bool, "replaces": bool, "featureLevel": int, "security": dict}
     values = [each for each in (False, 0, {}, [None]) if type(each) is not right.get(field)]
     for value in values + [None] * (field not in ("kind", "apiVersion")):
         body = json.dumps({"settingsOnly": True, field: value}).encode()

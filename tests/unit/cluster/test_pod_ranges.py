@@ -12,7 +12,7 @@ from knarr.cli.verbs import ranges as ranges_verb
 from knarr.client.resources import NAMESPACES, NODES
 from knarr.cluster import pod_ranges
 from knarr.cluster.refusal import Refusal
-from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS_RANGES_ANNOTATION, added_ranges, combine_ranges
+from knarr.network.pod_routes.pod_ranges import ANNOTATION, added_ranges, combine_ranges
 
 from tests.support.memory_api import MemoryApi
 
@@ -28,9 +28,9 @@ CONFIG: Any = SimpleNamespace(
 ROUTES = [{"dst": "default", "dev": "eth0"}, {"dst": "172.17.0.0/16", "dev": "docker0"}]
 
 
-def node(name: str, cidr: str = "", address: str = "192.168.1.10", *annotations: str) -> dict[str, Any]:
+def node(name: str, cidr: str = "", address: str = "192.168.1.10") -> dict[str, Any]:
     return {
-        "metadata": {"name": name, "annotations": dict.fromkeys(annotations, "true")},
+        "metadata": {"name": name},
         "spec": {"podCIDRs": [cidr] if cidr else None},
         "status": {"addresses": [{"address": name}, {"address": address}]},
     }
@@ -66,11 +66,10 @@ class Server(MemoryApi):
         ("10.100.0.0/16", "overlaps the Service range 10.100.0.0/24"),
         ("192.168.0.0/16", "contains 192.168.1.10, the address of node a"),
         ("172.16.0.0/16", "overlaps 172.16.3.0/25, the pod range of node a"),
-        ("10.245.0.0/16", "node old runs a release that would not route 10.245.0.0/16"),
     ],
 )
 def test_a_harmful_range_is_rejected(monkeypatch: pytest.MonkeyPatch, text: str, message: str) -> None:
-    server = Server(monkeypatch, [node("a", "172.16.3.0/25"), node("old", "10.244.0.0/24", "", pod_ranges.KNARR_NODE)])
+    server = Server(monkeypatch, [node("a", "172.16.3.0/25")])
     with pytest.raises(Refusal, match=message):
         pod_ranges.add(CONFIG, text)
     assert server.system["metadata"]["annotations"] == {ANNOTATION: "10.250.0.0/24"}
@@ -102,10 +101,7 @@ def test_a_range_that_a_node_uses_is_added_only_as_a_lost_one(monkeypatch):
 
 
 def test_the_warning_begins_at_four_fifths_and_ends_with_a_new_range(monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes = [
-        node(f"n{n}", f"10.244.{n}.0/24", "192.168.1.10", pod_ranges.KNARR_NODE, FOLLOWS_RANGES_ANNOTATION)
-        for n in range(3)
-    ]
+    nodes = [node(f"n{n}", f"10.244.{n}.0/24", "192.168.1.10") for n in range(3)]
     server = Server(monkeypatch, [*nodes, node("hollow")])
     assert pod_ranges.range_shortage(CONFIG) is None
     server.store(NODES, node("kubelet", "10.250.0.0/24"))

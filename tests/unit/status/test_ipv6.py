@@ -17,7 +17,7 @@ FIRST = Request(PODS, SERVICES)
 
 
 def put_node(host, name, support=ipv6.READY, own_range="", address="2001:db8::9"):
-    annotations = {pod_ranges.KNARR_NODE: "", ipv6.SUPPORT: support or None}
+    annotations = {ipv6.SUPPORT: support or None}
     spec = {"podCIDRs": ["10.244.0.0/24", *filter(None, [own_range])]}
     status = {"conditions": [condition("Ready")], "addresses": [{"type": "InternalIP", "address": address}]}
     host.api.put(NODES, name, spec=spec, status=status)
@@ -34,13 +34,11 @@ def first_node(host):
 
 
 def test_every_host_without_ipv6_is_named_before_anything_changes(host):
-    put_node(host, "old", support="")
     put_node(host, "off", support="the sysctl turns IPv6 off")
     with pytest.raises(Refusal) as refused:
         add(host)
     assert sorted(refused.value.message.splitlines()) == [
         "node off cannot have IPv6: the sysctl turns IPv6 off",
-        "node old cannot have IPv6: it runs a release without IPv6",
     ]
     assert not host.api.writes
 
@@ -68,7 +66,6 @@ def test_an_unusable_range_changes_nothing(host, asked, message):
 def test_a_range_with_a_virtual_address_changes_nothing(host, address):
     config = replace(host.config, load_balancer_pool=(address,))
     add_range, asked = (ipv6_addition.add, FIRST) if ":" in address else (pod_ranges.add, "10.245.0.0/16")
-    host.api.change(NODES, "m1", {"metadata": {"annotations": {pod_ranges.FOLLOWS_RANGES_ANNOTATION: ""}}})
     with pytest.raises(Refusal, match=f"contains {address}, an address of --load-balancer-pool"):
         add_range(config, asked, print)
     assert not host.api.writes

@@ -21,11 +21,11 @@ from knarr.client.resources import (
     STORAGE_CLASSES,
 )
 from knarr.cluster.backup import backup_state
-from knarr.cluster.pod_ranges import KNARR_NODE
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, synced
 from knarr.conventions import node_reports
-from knarr.kits.api_level import KUBERNETES
+from knarr.conventions.old_hosts import AGENT_ANNOTATION
+from knarr.conventions.shared_settings import settings_annotation
 from knarr.manifests import directory, records
 from knarr.network.balancer_status import CONFLICT_CONDITION
 from knarr.network.virtual import pool, record
@@ -284,9 +284,6 @@ def test_the_conflicts_that_nodes_report(host):
     nodes = "on n0, n1, n2, n3, n4 and others"
     assert host.lines("conflict") == [f"dns: {nodes}, CoreDNS runs; add dns to the setting `disable`"]
     assert host.lines("warning") == [f"service-proxy: {nodes}, rules remain", f"clock: {nodes}, it drifts"]
-    host.api.put(NODES, "m1", metadata=metadata)
-    host.api.put(NODES, "m1", metadata={"annotations": {parts_status.CONFLICTS: '{"pod-traffic": "blocked"}'}})
-    assert host.lines("network") == ["on node m1, blocked"] and "other nodes: blocked" in host.problem()
 
 
 @pytest.mark.parametrize(
@@ -306,9 +303,9 @@ def test_status_fails_for_a_broken_path_that_a_ready_node_reports(host, role, re
 
 @pytest.mark.parametrize(("part", "lagging"), [("dns", "master, old, worker"), ("metrics", "master, old")])
 def test_hosts_that_lack_the_clusters_settings(host, part, lagging):
-    def node(name, labels, version=f"v{KUBERNETES}"):
-        metadata = {"labels": labels, "annotations": {KNARR_NODE: ""}}
-        host.api.put(NODES, name, metadata=metadata, status={"nodeInfo": {"kubeletVersion": version}})
+    def node(name, labels):
+        metadata = {"labels": labels, "annotations": {AGENT_ANNOTATION: ""} | settings_annotation({})}
+        host.api.put(NODES, name, metadata=metadata)
 
     host.configure(disable=(part,))
     node("current", {synced.LABEL: synced.fingerprint(host.config)})
@@ -318,9 +315,11 @@ def test_hosts_that_lack_the_clusters_settings(host, part, lagging):
     assert not host.lines("settings")
     host.configure(changed_at=("disable=5",))
     assert host.lines("settings") == [f"not yet in effect on {lagging}"] and not host.problem()
-    node("old", {}, "v1.2.0")
-    assert host.lines("settings")[1] == "ignored by the earlier release on old"
-    assert "the release on old cannot obey" in host.problem()
+
+
+def test_a_host_that_is_too_old(host):
+    host.api.put(NODES, "old", metadata={"annotations": {AGENT_ANNOTATION: "/v"}})
+    assert "the knarr on old is older than 0.6" in host.problem()
 
 
 @pytest.mark.parametrize(

@@ -35,6 +35,7 @@ from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.conventions import node_leases
 from knarr.conventions.ipv6 import Ipv6Ranges
 from knarr.conventions.node_address import node_address, node_addresses
+from knarr.conventions.old_hosts import HOST_TOO_OLD, OLDEST_FEATURE_LEVEL
 from knarr.errors import Conflict, NotFound, StatusError
 from knarr.kits.objects import Object
 from knarr.kits.system.presence import exists
@@ -55,23 +56,16 @@ ADDRESS_ANNOTATION = "knarr.dev/address"  # annotation of a node's Lease: the ho
 MASTER_TOKEN_GROUP = "system:bootstrappers:knarr:masters"  # the group of a token for masters
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
 ROTATION_FILE = "rotation.state"  # This file exists in `pki` once a key has been replaced.
-RAFT_CA_LEVEL = 5  # From this feature level on, masters accept each other only with certificates from the Raft CA.
 KUBELET_PORT = 10250
 NODE_LEASES = ("coordination.k8s.io", "v1", "leases", "kube-node-lease")
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
 NODE_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 REVOCABLE_LENGTH_MAX = 200  # no certificate has a longer name
 LEASE_SECONDS = 40  # The usual duration of a node's Lease. After it, another host may take the name.
-SETTINGS_OF_0_4 = (
-    *("cluster_cidr", "node_cidr_mask_size", "service_cidr", "service_node_port_range", "cluster_domain"),
-    *("pod_routing", "control_plane_endpoint", "logs_store", "logs_forward"),
-    *("disable", "api_address", "load_balancer_pool", "changed_at"),
-)
 #: For each optional field of a join request: its type, and how error messages name that type.
 _OPTIONAL_FIELDS: dict[str, tuple[type, str]] = {
     "settingsOnly": (bool, "true or false"),
     "replaces": (bool, "true or false"),
-    "raftCA": (bool, "true or false"),
     "member": (str, "a string"),
     "featureLevel": (int, "a whole number"),
     "security": (dict, "an object"),
@@ -101,13 +95,12 @@ def join(context: RouteContext, request: Request) -> Response:
     member = body.get("member")
     if member is not None and MASTER_TOKEN_GROUP not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
-    if member is not None and _feature_level(body) < context.store.standing()["level"]:
-        raise invalid_error("this host runs an older version of knarr than the masters; upgrade it first")
+    # A node of 0.5 sends the same request as one of 0.6. It is refused when it registers (api/core/v1/node.py).
+    if "knownSettings" not in body or (member is not None and body.get("featureLevel", 0) < OLDEST_FEATURE_LEVEL):
+        raise invalid_error(HOST_TOO_OLD)
     if member is not None and body.get("security", {}) != context.fingerprints():
         keys = ", ".join(context.fingerprints()) or "none"
-        raise invalid_error(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
-    if "ipv6_cluster_cidr" not in body.get("knownSettings", ()) and read_ranges(context.local).pods:
-        raise invalid_error("the cluster has IPv6, and this host runs a version of knarr without it; upgrade it first")
+        raise invalid_error(f"this host lacks the masters' security settings ({keys})")
     require_reachable(address)
     response: Object = {
         "settings": _settings_for(context, body),
@@ -126,7 +119,7 @@ def join(context: RouteContext, request: Request) -> Response:
     # A master may replace a live node: with the CA's key, it could impersonate that node anyway.
     claim_name(context, name, address, may_replace=True, may_move=replaced is not None)
     if is_on_etcd(context):
-        response["keys"] = admit_master(context, name, body)
+        response["keys"] = admit_master(context, name)
         response["store"] = context.shares
         return answer(request, response | keys_for_new_master(context))
     try:
@@ -137,8 +130,8 @@ def join(context: RouteContext, request: Request) -> Response:
         raise Conflict(str(cause)) from None
     except RuntimeError as cause:
         raise StatusError.unavailable(f"no master can be added now: {cause}") from None
-    response["keys"] = admit_master(context, name, body)
-    response["raftCARequired"] = requires_raft_ca(context.store.standing())
+    response["keys"] = admit_master(context, name)
+    response["raftCARequired"] = True  # Without this, a master of 0.6 also trusts the cluster's CA on the Raft port.
     # Read the encryption keys last: from now on, a key rotation waits for this master.
     return answer(request, response | keys_for_new_master(context))
 
@@ -149,12 +142,8 @@ def _describe_ipv6(context: RouteContext) -> Object:
 
 
 def _settings_for(context: RouteContext, body: Object) -> Object:
-    """The cluster's settings, limited to those that the joining host says it knows.
-
-    A host of release 0.4 would fail on an unknown setting when it joins again.
-    """
-    known = body.get("knownSettings")
-    names = known if isinstance(known, list) else SETTINGS_OF_0_4
+    """The cluster's settings, limited to those that the joining host says it knows."""
+    names = body["knownSettings"]
     settings = {name: value for name, value in context.settings.items() if name in names}
     # Drop the change times of the omitted settings too. Otherwise the host would conclude that those settings had been
     # changed to their defaults.
@@ -163,21 +152,11 @@ def _settings_for(context: RouteContext, body: Object) -> Object:
     return settings
 
 
-def _feature_level(body: Object) -> int:
-    """The highest feature level of a joining master. Releases up to 0.3 do not send it."""
-    level = body.get("featureLevel")
-    if isinstance(level, int):
-        return level
-    return RAFT_CA_LEVEL if body.get("raftCA") else RAFT_CA_LEVEL - 1
-
-
-def admit_master(context: RouteContext, name: str, body: Object) -> dict[str, str]:
+def admit_master(context: RouteContext, name: str) -> dict[str, str]:
     """Register a new master, and return the files for its `pki`. Call this after all checks. Raises StatusError."""
-    folder, files = pki_dir(context), {}
-    # Do not register a master of an older release, because its certificates do not contain its join time.
-    if body.get("raftCA"):
-        joined = hosts.register_host(context.local, name, is_master=True, replaces=get_node(context, name) is not None)
-        files["joined"] = f"{name}:{joined}"
+    folder = pki_dir(context)
+    joined = hosts.register_host(context.local, name, is_master=True, replaces=get_node(context, name) is not None)
+    files = {"joined": f"{name}:{joined}"}
     # Read the rotation's state last. A rotation writes its state before the keys, so the state can be used to update
     # any key file that is one stage behind.
     return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if exists(folder / file)}
@@ -185,7 +164,7 @@ def admit_master(context: RouteContext, name: str, body: Object) -> dict[str, st
 
 def requires_raft_ca(standing: Mapping[str, Any]) -> bool:
     """Whether all masters have agreed to accept only certificates of the Raft CA from each other."""
-    return bool(standing["level"] >= RAFT_CA_LEVEL)
+    return bool(standing["level"] >= 5)
 
 
 def renew_certificates(context: RouteContext, request: Request) -> Response:

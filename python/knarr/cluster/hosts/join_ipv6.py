@@ -24,9 +24,7 @@ def check_ipv6(own: Config, inherited: Config, cluster: JoinReply, say: Say) -> 
     listed = cluster.get("ipv6", {})
     pods, services = (tuple(ipv6.networks(each)) for each in (listed.get("pods", ()), listed.get("services", ())))
     stored = Ipv6Ranges(pods, services, listed.get("nodePrefix", ipv6.NODE_PREFIX_DEFAULT))
-    # A master of an earlier release sends no ranges.
-    awaited = configured_ranges(inherited) if "ipv6" in cluster else Ipv6Ranges()
-    _check_flags(own, stored if pods else awaited)
+    _check_flags(own, stored if pods else configured_ranges(inherited))
     if not pods or not own.real:
         return
     results: list[Result] = []

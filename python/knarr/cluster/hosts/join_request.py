@@ -24,6 +24,7 @@ from knarr.cluster.api import group_record
 from knarr.cluster.api.admin_client import no_response_message, send
 from knarr.cluster.api.group_record import Group, GroupRecord, parse_group
 from knarr.cluster.api.masters import save_addresses
+from knarr.cluster.api.old_masters import refuse_old_master
 from knarr.cluster.config import DEFAULTS, Config, write_private
 from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
@@ -132,7 +133,7 @@ def join_as_master(
         "name": config.node_name,
         "address": config.node_ip,
         "member": config.member_address,
-        "raftCA": True,
+        "raftCA": True,  # A master of 0.6 needs this to record the time of the join.
         "featureLevel": _core.FEATURE_LEVEL,
         "replaces": replaces,
     }
@@ -158,8 +159,8 @@ def join_as_master(
 
 
 def fetch_pinned_ca(url: str, ca_hash: str) -> str:
-    """The CA (PEM) of the cluster at `url`, if its key has this hash. Raises Refusal for another CA, or if this host's
-    clock is wrong."""
+    """The CA (PEM) of the cluster at `url`, if its key has this hash. Raises Refusal for another CA, for a master
+    that is too old, or if this host's clock is wrong."""
     unverified = Connection((url,), insecure=True)
     try:
         authority = send(unverified, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
@@ -174,6 +175,7 @@ def fetch_pinned_ca(url: str, ca_hash: str) -> str:
     if not pinned:
         raise Refusal(f"{url} does not belong to the cluster of --ca-hash: its CA has {actual_hash}", NEW_COMMAND_HINT)
     check_clock(now)
+    refuse_old_master(url, pinned.encode())
     return pinned
 
 
@@ -246,7 +248,7 @@ def fetch_cluster_settings(url: str, authority: str, token: str, say: Say) -> Jo
     """Fetch the cluster's settings, so that this host can be checked against them before it joins. Raises Refusal.
 
     Every host gets the shared settings, and a joining master also gets the security settings. The result is empty if
-    the server is too old for this request, or rejects the token. The later join request reports a rejected token.
+    the server rejects the token, which the later join request reports.
     """
     try:
         return post_join_request(url, authority, token, {"settingsOnly": True}, say)
@@ -275,7 +277,6 @@ HINTS = {
     422: "choose another --node-name or --node-ip",
     503: "see `knarr status` on that master",
     504: "see `knarr status` on that master",
-    404: "the master runs an older version of knarr: upgrade it first",
 }
 
 

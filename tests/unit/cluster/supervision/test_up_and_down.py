@@ -5,11 +5,14 @@ import dataclasses
 import json
 import os
 import shutil
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 from knarr.agent import AgentError
 from knarr.cluster import lifecycle
+from knarr.cluster.api import old_masters
+from knarr.cluster.api.peers import Peer
 from knarr.cluster.config import load
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import synced
@@ -62,6 +65,8 @@ def system(machine, monkeypatch):
     )
     for name, event in zip(checks, CHECKS, strict=True):
         patch(name, machine.record(event))
+    record_store_check = machine.record(CHECKS[3])
+    patch(checks[3], lambda _config: record_store_check() or [])  # No other master responds.
     patch("knarr.status.readiness.await_ready", await_ready)
     patch("knarr.status.pool_change.report", machine.record("pool compared"))
     patch("knarr.cluster.welcome.next_steps", lambda _config: ["next steps"])
@@ -352,3 +357,13 @@ def test_only_the_main_process_of_a_service_has_a_unit(machine, config):
 def test_an_orphaned_network_is_removed_with_its_leftovers(machine):
     node_netns.remove_orphaned_network()
     assert machine.events == ["leftovers removed", "network removed in 1"]
+
+
+@pytest.mark.parametrize("is_ready", [True, False])
+def test_only_an_old_master_that_serves_prevents_a_start(machine, config, monkeypatch, is_ready):
+    (config.paths.pki / "ca.crt").touch()
+    monkeypatch.setattr("knarr.cluster.store_guard.check", lambda _config: [Peer("192.0.2.2:6443", is_ready, None, 2)])
+    monkeypatch.setattr(old_masters, "send", lambda *_: {"gitVersion": "v1.37.3+knarr0.5.0"})
+    with pytest.raises(Refusal, match=r"older than 0\.6") if is_ready else nullcontext():
+        lifecycle.prepare_start(config)
+    assert (CHECKS[-1] in machine.events) != is_ready

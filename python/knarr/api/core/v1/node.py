@@ -2,6 +2,7 @@
 
 from knarr.api._shared.scheduling import TAINT
 from knarr.api._shared.shorthands import if_present
+from knarr.conventions import old_hosts, shared_settings
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, copy, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
@@ -37,6 +38,15 @@ _SWAP = "$.status.nodeInfo.swap.capacity"
 _HAS_SWAP = when(
     all_of(is_set(_SWAP, pointer=True), less(_SWAP, 1)),
     fail("invalid", "must be greater than zero", report="metadata.nodeSwapStatus.capacity", value_at=_SWAP),
+)
+# An agent of 0.5 sets the first annotation but not the second, and older ones cannot join. Only the registration is
+# refused: a Node that exists keeps reporting its status, so that its pods are not evicted.
+_AGENT_NOT_TOO_OLD = when(
+    all_of(
+        is_set("metadata.annotations[knarr.dev/follows-pod-ranges]"),
+        is_unset(f"metadata.annotations[{shared_settings.ANNOTATION}]"),
+    ),
+    fail("forbidden", old_hosts.HOST_TOO_OLD, report="metadata.name"),
 )
 _UPDATE = (
     meta_update(),
@@ -75,6 +85,7 @@ KIND = Kind(
         _HAS_SWAP,
         _FEATURES,
         _CIDRS,
+        _AGENT_NOT_TOO_OLD,
     ),
     update=_UPDATE,
     warnings=(
