@@ -32,7 +32,7 @@ copy_libraries() {
     for library in "$venv"/lib/python*; do
         rm -rf "$staged/lib/${library##*/}" && cp -a "$library" "$staged/lib" || return
     done
-    # The install.sh of every release expects exactly one unit, which the wheel brings.
+    # install.sh expects exactly one unit, which the wheel brings.
     rm -f "$staged"/lib/python*/site-packages/knarr/cluster/knarr.service
 }
 

@@ -166,7 +166,7 @@ class _FairClient(_AgentClient):
 
 
 class _ProxyClient(_AgentClient):
-    """Impersonates the service proxy's user on the node's connection. Clusters before release 0.6 forbid that.
+    """Impersonates the service proxy's user on the node's connection. The cluster's roles may forbid that.
     After a refusal, this client switches to the proxy's own credentials, which need a third connection."""
 
     def __init__(self, connection: Connection, pods_resumed: asyncio.Event, node: HttpClient) -> None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, Literal, TypedDict, Unpack
 
-from knarr.client.errors import ApiError, BadRequest, Forbidden, NotFound
+from knarr.client.errors import ApiError, Forbidden, NotFound
 from knarr.client.field_diff import FieldChange, field_changes
 from knarr.client.protocol import Client, Object
 from knarr.conventions.history import HISTORY_OFF
@@ -23,7 +23,7 @@ _PAGE_SIZE: Final = 500  # changes
 
 
 class HistoryUnavailable(ApiError):
-    """The cluster keeps no history: it is not knarr, it runs an older release, or history is switched off."""
+    """The cluster keeps no history: it is not knarr, or history is switched off."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,8 +46,7 @@ class Change:
     namespace: str = ""
     name: str = ""
     values_lost: bool = False  # true for a Secret whose values were not kept, or can no longer be decrypted
-    #: If this change is an undo that recreates a deleted object, the deleted object's uid. Always None from a master of
-    #: release 0.5.
+    #: If this change is an undo that recreates a deleted object, the deleted object's uid.
     recreates: str | None = None
     before: Object | None = None
     after: Object | None = None
@@ -217,11 +216,9 @@ def permission_hint(error: Exception) -> str:
 def _unavailable_reason(error: ApiError) -> HistoryUnavailable | None:
     """The exception to raise instead, if an error of a history route means that there is no history."""
     if isinstance(error, NotFound | Forbidden) and not error.details.get("kind"):
-        message = "this cluster keeps no history: it is not knarr, or it runs an older release"
+        message = "this cluster keeps no history: it is not knarr"
         return HistoryUnavailable(404, "NotFound", message)
-    is_off = any(at(cause, "reason") == HISTORY_OFF for cause in error.causes())
-    is_off_on_0_5 = isinstance(error, BadRequest) and "history is off" in str(error)  # Release 0.5 sends no cause.
-    if is_off or is_off_on_0_5:
+    if any(at(cause, "reason") == HISTORY_OFF for cause in error.causes()):
         return HistoryUnavailable(error.code, error.reason, str(error))
     return None
 

@@ -1,6 +1,6 @@
 """Reads the history, and regroups it into one entry for each Helm command.
 
-The stored entries are not changed, so this also works with the history and the masters of release 0.5.
+The stored entries are not changed, so this also works with a history that 0.5 has stored.
 helm_commands.py decides which changes belong together.
 """
 

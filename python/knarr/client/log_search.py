@@ -174,4 +174,4 @@ def _parse_control_record(encoded: bytes) -> object:
 
 
 def _unsupported_error() -> NotFound:
-    return NotFound(404, "NotFound", "this server cannot search logs: it is not knarr, or an older release")
+    return NotFound(404, "NotFound", "this server cannot search logs: it is not knarr")

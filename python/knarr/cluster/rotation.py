@@ -123,7 +123,7 @@ def hosts_behind(nodes: Sequence[Object], masters: set[str], serial: int) -> lis
         name, reported = node["metadata"]["name"], node["metadata"].get("annotations", {}).get(ANNOTATION, "")
         if reported.isdecimal() and int(reported) >= serial:  # after a restore, a host may be ahead
             continue
-        reason = "has not followed" if reported else "has not followed (is it down, or does it run an older version?)"
+        reason = "has not followed" if reported else "has not followed (is it down?)"
         if condition(node, "Ready", "Unknown"):
             reason = "is down"
         elif failing := condition(node, "TasksFailing", "True"):

@@ -1,7 +1,7 @@
 """Compares a project with what the cluster runs, and gives its objects their final form. It changes nothing."""
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final
 
 from knarr.cluster.refusal import Refusal
@@ -9,7 +9,6 @@ from knarr.compose import bind_directories, checks, handover, identity
 from knarr.compose.component import Component
 from knarr.compose.deployed import HEALTH_SECONDS
 from knarr.compose.hidden_data import Release, find_hidden_data
-from knarr.compose.image_data import Move
 from knarr.compose.names import object_name, reference_to
 from knarr.compose.placement.decision import place
 from knarr.compose.preparation import Prepared
@@ -69,7 +68,7 @@ class Differences:
         self.stranded = dict(self._find_stranded())
         if self.has_namespace:
             self.accepted = self.check_accepted(stored)
-        self.hidden_data = self._find_hidden_data(live, prepared.moves)
+        self.hidden_data = self._find_hidden_data(live)
 
     @property
     def renewed(self) -> set[str]:
@@ -248,11 +247,10 @@ class Differences:
         claims = {at(each, "persistentVolumeClaim", "claimName") for each in spec.get("volumes") or ()} - {None}
         return bool(is_task and claims and server and not server.restarts.is_job and claims <= set(server.claims))
 
-    def _find_hidden_data(self, live: list[Object], moves: Sequence[Move]) -> list[tuple[Object, str]]:
+    def _find_hidden_data(self, live: list[Object]) -> list[tuple[Object, str]]:
         """The workloads and claims whose data the release would hide, each with its warning."""
         names = {each.name for each in self.components} | set(map(service_of, self.leaving))
-        moved = {reference_to(each.workload): each.moved_workload() for each in moves}
-        workloads = [moved.get(reference_to(each), each) for each in live if each["kind"] in WORKLOADS]
+        workloads = [each for each in live if each["kind"] in WORKLOADS]
         release = Release(
             components=self.components,
             replaced=[each for each in workloads if service_of(each) in names and not self._has_filled_volumes(each)],

@@ -136,7 +136,7 @@ class Lifecycle:
             mounted = mounts_of(container)
             if paths := [each for each in config.volumes if each not in mounted and not TEMPORARY_PATH.fullmatch(each)]:
                 problem = f"{title} would lose the files in its image's VOLUME {', '.join(paths)}"
-                raise Refusal(problem, "first run `knarr compose up`, which gives that path a volume")
+                raise Refusal(problem, "first run `knarr compose up`, which says how to keep them")
 
     def _ask_to_stop(self, workload: Object) -> None:
         if is_stopped(workload):

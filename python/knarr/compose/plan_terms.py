@@ -23,14 +23,11 @@ class ProjectChange:
     before: Sequence[Object] = ()
     after: Sequence[Object] = ()
     hidden_data: Sequence[tuple[Object, str]] = ()  # objects that would hide existing data, each with its warning
-    # The workloads whose VOLUME data moves into a claim before the release. The plan's own search for hidden data does
-    # not know of that move, so only `hidden_data` counts for these workloads.
-    moved: Sequence[str] = ()
     unread: Sequence[str] = ()  # a clause about each of the checks of `up` that could not be made
 
     def complete(self, report: PlanReport) -> PlanReport:
         """Add the findings that only `up` finds to the report, and drop duplicates, so that each cause has one harm."""
-        found = [each for each in report.harms if each.type != "data-hidden" or each.name not in self.moved]
+        found = list(report.harms)
         harms = [*self._without_name_services(found), *self._further_hidden_data(found)]
         return replace(report, harms=tuple(sorted(harms)), unknowns=(*report.unknowns, *map(not_read, self.unread)))
 

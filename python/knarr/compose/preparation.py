@@ -1,14 +1,13 @@
 """What `up` does before its release: it converts the project, builds it, and gets its images onto the nodes."""
 
 import math
-from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from knarr.client.http import HttpClient
 from knarr.compose import checks, identity, images
 from knarr.compose.convert import Application, convert
-from knarr.compose.image_data import Move, find_moves
+from knarr.compose.image_data import refuse_losing_image_data
 from knarr.compose.image_versions import Images
 from knarr.compose.names import object_name
 from knarr.compose.placement.decision import place
@@ -22,13 +21,10 @@ class Prepared(NamedTuple):
     """A project that is ready for its release.
 
     application: the selected services, with their final images.
-
-    moves: the moves of data that must precede the release.
     """
 
     application: Application
     images: Images | None = None
-    moves: Sequence[Move] = ()
 
 
 def prepare(
@@ -63,11 +59,9 @@ def prepare(
     application = selected_part(convert(project, replace(target, images=known)), request, running)
     for warning in application.warnings:
         output.warn(warning)
-    moves = find_moves(stored, application, real)
-    for move in moves if real else ():
-        output.warn(str(move))
+    refuse_losing_image_data(stored, application, real)
     versions.read_cluster()
-    return Prepared(application, versions, moves)
+    return Prepared(application, versions)
 
 
 def check_project(stored: Stored, request: Request, application: Application) -> None:

@@ -14,7 +14,6 @@ from knarr.compose.changed_keys import changed_keys
 from knarr.compose.component import Component
 from knarr.compose.deployed import DEPENDS_ON, is_running
 from knarr.compose.differences import Differences
-from knarr.compose.image_data import carry_over
 from knarr.compose.names import object_name, reference_to
 from knarr.compose.networks import project_policy_name
 from knarr.compose.plan_terms import ProjectChange
@@ -26,7 +25,7 @@ from knarr.compose.request import Output, Request, dependencies_of
 from knarr.compose.steps import Steps
 from knarr.compose.stored import RESOURCES, ROUTES, WORKLOADS, Stored, service_of
 from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.kits.objects import Object, annotations_of, at, name_of, uid_of
+from knarr.kits.objects import Object, annotations_of, at, name_of
 from knarr.planning.errors import CommandStuck
 from knarr.planning.report import PlanReport
 from knarr.planning.writes import Write
@@ -36,7 +35,7 @@ from knarr.releasing.earlier_runs import EarlierRuns
 from knarr.releasing.errors import Fault, ReleaseUnverified
 from knarr.releasing.preparing import located
 from knarr.releasing.problems import Clock
-from knarr.releasing.transaction import carry_out, check
+from knarr.releasing.transaction import carry_out
 from knarr.releasing.writes import is_changed
 lazy from knarr.planning.rehearsal import Rehearsal
 
@@ -51,21 +50,12 @@ def release_project(
     """Run `up` as a release. Raises ReleaseFailed, Refusal, ApiError.
 
     prepare: builds and pulls. It is called once the release has its id, and earlier releases have ended.
-
-    Moving the data of an image's VOLUME restarts the service. So the release is checked first, as if the data had
-    already moved. The data moves only if the checks pass."""
+    """
     # The scope is just the project's NetworkPolicy, so that all releases of a project run one at a time.
     policy = project_policy_name(request.project.name)
     scope = [ObjectRef(NETWORK_POLICIES.api_version, NETWORK_POLICIES.kind, stored.namespace, policy)]
     with begin(stored.client, scope, stored.namespace, options) as begun:
-        prepared = prepare()
-        if prepared.moves:
-            check(stored.client, Up(stored, prepared, request, Output()), options)
-            carry_over(stored, prepared.application, output.show, options.timeout_seconds)
-            prepared = prepared._replace(moves=())
-            if prepared.images:
-                prepared.images.read_cluster()
-        change = Up(stored, prepared, request, output)
+        change = Up(stored, prepare(), request, output)
         change.doubt = carry_out(begun, change).doubt()
     return change
 
@@ -100,7 +90,6 @@ class Up(Change):
             self._output.warn(text)
         self._project.before = list(found.present.values())
         self._project.hidden_data = found.hidden_data
-        self._project.moved = [each.component.name for each in self._prepared.moves]
         return found
 
     def wanted(self) -> list[Object]:
@@ -158,7 +147,6 @@ class Up(Change):
         tasks = [each for each in differences.components if each.restarts.is_job and not each.restarts.serves]
         running = {name_of(each) for each in differences.present.values() if at(each, "status", "active")}
         ending = [each.name for each in tasks if each.is_awaited or each.name not in running]
-        rehearsal.kept_paths |= {(uid_of(each.pod), path) for each in self._prepared.moves for path in each.claims}
         rehearsal.complete_jobs(self.namespace, ending)
         rehearsal.mirror.awaits_deletion = lambda resource: resource.kind in WORKLOADS
         copied = Stored(rehearsal.client, self.namespace, differences.application.labels)

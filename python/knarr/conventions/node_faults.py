@@ -11,7 +11,6 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 from typing import Final, NamedTuple
 
-from knarr.conventions import old_node_reports
 from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.conventions.image_space import PRUNE_HINT
 from knarr.conventions.node_readiness import PODS_CANNOT_START
@@ -176,15 +175,13 @@ def disk_facts(node: Object) -> Fields:
     if disk.get("status") != "True" and disk.get("reason") != BEYOND_SHARE.code:
         return {}
     fault = DISK_PRESSURE if disk["status"] == "True" else BEYOND_SHARE
-    return _fields(node, fault) or old_node_reports.disk_fields(disk.get("message", ""))
+    return _fields(node, fault)
 
 
 def failing_task_names(node: Object) -> list[str]:
     """The agent's background tasks that are failing, the critical ones first."""
-    if not (failing := condition(node, TASKS_FAILING.code, "True")):
-        return []
-    fields = _fields(node, TASKS_FAILING) or old_node_reports.task_fields(failing.get("message", ""))
-    return fields.get("tasks", "").split()
+    is_failing = condition(node, TASKS_FAILING.code, "True")
+    return _fields(node, TASKS_FAILING).get("tasks", "").split() if is_failing else []
 
 
 def pod_traffic_problem(node: Object) -> tuple[str, str] | None:
@@ -193,7 +190,7 @@ def pod_traffic_problem(node: Object) -> tuple[str, str] | None:
         return None
     if fields := _fields(node, PODS_UNREACHABLE):
         return _describe_pod_traffic(defaultdict(str, fields))
-    return old_node_reports.pod_traffic(node)
+    return None
 
 
 def _fields(node: Object, fault: FaultType) -> Fields:

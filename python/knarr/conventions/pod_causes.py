@@ -31,20 +31,11 @@ class VolumeReport(NamedTuple):
 
 _CODE: Final = re.compile(rf"\b({'|'.join(PodCause)}): ")
 _VOLUME_REPORT: Final = re.compile(r'local volume "([^"]+)": (.+); to fix: ')
-#: Agents of release 0.5 send no code, only these words. The first match counts.
-_WORDS_OF_0_5: Final = {
-    "share of this node's disk": PodCause.DISK_SHARE,
-    "share of this node": PodCause.OTHER_SHARE,
-    "needs CDI": PodCause.NO_CDI,
-    '": it is being ': PodCause.VOLUME_BUSY,
-    '": its directory is in the bin': PodCause.VOLUME_IN_BIN,
-}
 
 
 def cause_in(message: str) -> PodCause | None:
-    if found := _CODE.search(message):
-        return PodCause(found[1])
-    return next((cause for words, cause in _WORDS_OF_0_5.items() if words in message), None)
+    found = _CODE.search(message)
+    return PodCause(found[1]) if found else None
 
 
 def share_message(what: str) -> str:

@@ -104,10 +104,6 @@ class Fault(NamedTuple):
         hint = REPORTED[self.reason][1] if self.reason in REPORTED else shorten(self.hint, _HINT_CHARACTERS_MAX)
         return f"{text}{_HINT}{hint}" if hint else text
 
-    @classmethod
-    def from_event(cls, reason: str, message: str, detail: str) -> Fault:
-        return cls(reason, detail or message.partition(_HINT)[0])  # A master of release 0.5 writes no detail.
-
 
 def is_route_reason(reason: str) -> bool:
     """Whether an Event with this reason is the leading master's report of a route's fault."""

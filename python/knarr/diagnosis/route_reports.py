@@ -22,7 +22,7 @@ TRAEFIK_DOWN: Final = Fault("TraefikDown", REPORTED["TraefikDown"][0])
 async def reported_faults(inquiry: Inquiry, item: Object) -> list[Fault]:
     events = await inquiry.reader.events(item)
     reported = (each for each in events if each.reason in REPORTED)
-    return sorted({Fault.from_event(each.reason, each.message, each.detail) for each in reported})
+    return sorted({Fault(each.reason, each.detail) for each in reported})
 
 
 async def is_traefik_unready(inquiry: Inquiry) -> bool:

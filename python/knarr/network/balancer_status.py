@@ -9,7 +9,7 @@ controller's. Release 0.4 and earlier ones neither write nor update the record.
 
 A condition has no custom fields, and any annotation could be forged. So the values are in fixed places of the
 condition's message: a value follows the last colon, and ports are PROTOCOL/NUMBER anywhere. Readers ignore the other
-words, but hosts of release 0.5 still match on them, so the wording must not change while that release is supported.
+words.
 """
 
 import re

@@ -66,7 +66,7 @@ class Masters:
     def _call(self, address: str, method: str, body: object = None) -> dict[str, Any]:
         try:
             return admin_client.call(self._config, method, PATH, body, seconds=SECONDS_MAX, at=address)
-        except Refusal, ApiError, ValueError:  # A master of release 0.5 responds with 404.
+        except Refusal, ApiError, ValueError:
             return {}
 
 

@@ -1,6 +1,6 @@
 """Asks the real nodes whether a change would end a pod that has data in an emptyDir or in an image's VOLUME."""
 
-from collections.abc import Container, Iterable
+from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
@@ -31,13 +31,10 @@ class EndedPod(NamedTuple):
     is_replaced: bool
 
 
-def judge_ended_pods(
-    real: HttpClient, pods: Iterable[EndedPod], *, is_knarr: bool, kept: Container[tuple[str, str]] = ()
-) -> tuple[list[Harm], list[Unknown]]:
+def judge_ended_pods(real: HttpClient, pods: Iterable[EndedPod], *, is_knarr: bool) -> tuple[list[Harm], list[Unknown]]:
     """Check the ended pods for lost data. Reports at most one `Harm` or `Unknown` for each workload and path.
 
     is_knarr: if False, the nodes are not queried, because only knarr's nodes can report a pod's files.
-    kept: the (pod uid, path) pairs to skip, because the command saves the files at those paths.
     """
     reports: dict[tuple[str, str], dict[str, Facts] | None] = {}  # None if the request has failed
     failures = 0
@@ -55,8 +52,6 @@ def judge_ended_pods(
         facts = report.get(pod.uid) if report else None
         has_files = report != {}  # A hollow node reports on no pod.
         for path, found in judge_pod(pod, facts.troubles if facts else (), has_files=has_files).items():
-            if (pod.uid, path) in kept:
-                continue
             if isinstance(found, Harm):
                 harms.setdefault((*pod[:3], path), found)
             else:

@@ -38,7 +38,6 @@ class Rehearsal:
         self.real = real  # a read-only client
         self.harms: list[Harm] = []  # the harms that only the command can see
         self.unknowns: list[Unknown] = []  # the unknowns that only the command can see
-        self.kept_paths: set[tuple[str, str]] = set()  # (pod uid, path) pairs; the command saves the files there
         self._child = child
         self._snapshot = snapshot = Snapshot(real, namespaces)
         self._dry_runs = DryRuns(real)
@@ -89,7 +88,7 @@ class Rehearsal:
             bin_problems={name: str(problem) for name, problem in problems.items()},
         )
         ended = [EndedPod(*each) for each in found["ended_pods"]]
-        lost_data, doubts = judge_ended_pods(self.real, ended, is_knarr=self._snapshot.is_knarr, kept=self.kept_paths)
+        lost_data, doubts = judge_ended_pods(self.real, ended, is_knarr=self._snapshot.is_knarr)
         self.unknowns += doubts
         harms = self.harms + lost_data + [Harm(**each) for each in found["harms"]]
         harms += deadline_harms(self.mirror.writes)

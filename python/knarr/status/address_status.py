@@ -86,7 +86,7 @@ def _is_current(config: Config, address: str, name: str, candidates: dict[str, R
     """Whether a host's unchanged Lease is still accurate. The Lease may be stale, because it keeps claiming addresses
     after the host has died."""
     record = candidates[name]
-    # A host without a beacon runs an earlier release, which keeps rewriting the Lease. So an unchanged Lease is stale.
+    # A Lease without a beacon is left over from an earlier release. Its host has not run since.
     if not record.beacon:
         return False
     if name == config.node_name:

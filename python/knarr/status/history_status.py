@@ -16,7 +16,6 @@ HISTORY_LEFT_OVER: Final = FaultType("HistoryLeftOver")
 
 
 def status(config: Config) -> HistoryStatus:
-    """The history's status; empty if the server is of an earlier release."""
     return cast("HistoryStatus", find(config, PATH))
 
 

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Final
 
-from knarr.client.errors import ApiError, NotFound
+from knarr.client.errors import ApiError
 from knarr.cluster.api.admin_client import call
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.faults import VERDICT_PATH, Finding, finding_from_dict, host_ref
@@ -27,8 +27,6 @@ def faults(survey: Survey) -> Iterator[Finding]:
     for name, response in responses.items():
         try:
             verdict = response.result()
-        except NotFound:
-            survey.unchecked.append(f"master {name}, which has an earlier release; run `knarr status` there")
         except (ApiError, Refusal, ValueError) as error:
             probed = master_status.probe(survey.config, others[name])
             if absences := list(master_status.faults([probed], survey.volumes.has_volumes)):

@@ -14,7 +14,7 @@ def read(config: Config, path: str) -> Object:
 
 
 def find(config: Config, path: str) -> Object:
-    """Like `read`, but empty if the object does not exist, or the server is of a release without that route."""
+    """Like `read`, but empty if the object does not exist."""
     try:
         return read(config, path)
     except NotFound:

@@ -33,7 +33,7 @@ def choose_entry(entries: Iterable[Object], claim: Key, volume: str, deleted: fl
     own.sort(key=lambda each: each["time"])
     if exact := [each for each in own if each.get("volume") == volume]:
         return str(exact[-1]["name"])
-    # An older agent, or an agent with a full disk, does not say which volume an entry came from.
+    # An entry does not name its volume if the disk was full, or if an earlier release has stored it.
     unnamed = [each for each in own if not each.get("volume")]
     return str(min(unnamed, key=lambda each: abs(each["time"] - deleted))["name"]) if unnamed else ""
 

@@ -8,7 +8,7 @@ would treat the object as new, and would repeat finished work.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from knarr.kits.objects import controller_of, controller_uid, find_controller, owners_of, resource_version_of, uid_of
+from knarr.kits.objects import controller_of, controller_uid, find_controller, owners_of, uid_of
 from knarr.kits.text.wording import command
 from knarr.undo import recreation
 from knarr.undo.effects import Effect
@@ -28,7 +28,7 @@ def plan_custom_objects(facts: Facts, plan: UndoPlan, effects: Sequence[Effect])
         if not _is_custom_creation(step) or step.key not in facts.status_obstacles:
             steps.append(step)
         elif not (obstacle := facts.status_obstacles[step.key]):
-            steps.append(_with_status_guard(step))
+            steps.append(step)
             plan.warnings += [_late_status_note(step)] if uid_of(step.before) in facts.late_statuses else []
         elif step.key == facts.only:
             steps.append(replace(step, body={name: value for name, value in step.body.items() if name != "status"}))
@@ -98,15 +98,6 @@ def _ownership_depth(effect: Effect, deleted: dict[str, Effect]) -> int:
     return depth
 
 
-def _with_status_guard(step: Step) -> Step:
-    """Add a resourceVersion to a creation. A master that would drop the status then refuses the creation instead.
-
-    The guard is needed because the masters may run different releases, and release 0.5 drops the status.
-    """
-    version = str(resource_version_of(step.before))
-    return replace(step, body=step.body | {"metadata": step.body["metadata"] | {"resourceVersion": version}})
-
-
 def _is_left_to_operator(step: Step, owners: set[str]) -> bool:
     """Whether the undo skips this creation, and leaves it to the operator.
 
@@ -125,7 +116,7 @@ def _stays_deleted_note(facts: Facts, step: Step, obstacle: str) -> Note:
     text = f"{step.key} stays deleted, because its operator would take it for new without its status, and {obstacle}"
     undo = command("knarr undo {}", facts.entry.id)
     hint = (
-        f"an administrator can bring it back with `{undo}`, once all masters run this release. "
+        f"an administrator can bring it back with `{undo}`. "
         f"If the operator may repeat its work, run `{undo} {step.key.arguments}`"
     )
     return Note(text, hint, step.key)

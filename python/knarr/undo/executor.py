@@ -28,8 +28,6 @@ _ATTEMPTS_MAX: Final = 20  # limits the retries after conflicts, as when an obje
 _SERVED_SECONDS_MAX: Final = 30.0  # how long to wait until the server serves the kind of a restored CRD
 _VERBS: Final = {"create": "create", "update": "patch", "finish": "patch", "delete": "delete"}
 _AGAIN: Final = "what was done so far stays; run the same undo again to continue"
-# A master of release 0.5 refuses a guarded creation with this message. Its Status has no `reason` to match instead.
-_GUARD_FAILURE: Final = "resourceVersion should not be set"
 
 
 class _Replaced(UndoFailed):
@@ -271,9 +269,6 @@ class Executor:
                 live = await self._client.get(step.resource, step.key.name, step.key.namespace)
                 return await self._update(_replanned(step, live), params)
             except ApiError as error:
-                if error.code == 500 and _GUARD_FAILURE in error.message:
-                    hint = "run the undo again through a master that is upgraded"
-                    raise UndoFailed(f"a master of release 0.5 would drop the status of {step.key}", hint) from error
                 # The server may still have the old definition, which was terminating.
                 is_early = error.code == 404 or (error.code in (403, 405) and "terminating" in error.message)
                 if not is_early or definition not in self._created or time.monotonic() > end:

@@ -2,8 +2,7 @@
 
 Whoever changes a field becomes its owner, so the next server-side apply would conflict with the undo. Therefore a
 second write, which changes no field, replaces `managedFields`. If an object still lists the undo's manager, the second
-write is still due. A creation needs no second write, because the server keeps the managers that the request lists. A
-master of release 0.5 does not keep them, so with that release a creation needs the second write too.
+write is still due. A creation needs no second write, because the server keeps the managers that the request lists.
 """
 
 import json

@@ -276,11 +276,8 @@ class Reader:
             definition = definitions.get(Key.of(kinds.CUSTOM_RESOURCE_DEFINITIONS, "", key.group_resource))
             if not await self._has_status_subresource(effect.resource, definition):
                 continue
-            if facts.entry.changes[0].recreates is None:
-                facts.status_obstacles[key] = "a master of release 0.5 cannot create it with one"
-            else:
-                problem = await rights.missing_right("update", effect.resource, key.namespace, key.name, "status")
-                facts.status_obstacles[key] = problem
+            problem = await rights.missing_right("update", effect.resource, key.namespace, key.name, "status")
+            facts.status_obstacles[key] = problem
 
     async def _has_status_subresource(self, resource: Resource, deleted_definition: Object | None) -> bool:
         for each in await self._discover():

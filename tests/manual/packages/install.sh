@@ -22,7 +22,7 @@ rejected() {
     grep "^error: .*$2" /tmp/error
 }
 runs_on() { "$1/bin/python" --version | grep -F "$2"; }
-is_old() { [ "$(knarr --version)" = 'knarr 0.5.0' ] && runs_on "$1" "$(/usr/bin/python3 --version)"; }
+is_old() { [ "$(knarr --version)" = 'knarr 0.6.0' ] && [ ! -e "$1"/lib/python3.15/site-packages/knarr/errors.py ]; }
 is_removed() {
     not pgrep -f -- --data-dir
     [ -z "$(find /usr /opt -name 'knarr*')" ]
@@ -76,11 +76,11 @@ has_data
 sh install.sh --uninstall
 is_removed
 
-: without Python 3.15, the .deb of 0.5 stays as it is
+: without Python 3.15, the .deb of 0.6 stays as it is
 old_deb=$(echo /old/knarr_*.deb)
 old_wheel=$(echo /old/knarr-*.whl)
+sh /old/deploy/install.sh --no-snapshot "$old_deb"
 mv /usr/local/bin/python3.15 /tmp
-sh /old/deploy/install.sh "$old_deb"
 rejected "$deb" 'Python 3.15 is needed'
 not dpkg --install "$deb" 2>/tmp/error
 grep '^error: knarr needs Python 3.15' /tmp/error
@@ -102,15 +102,15 @@ offline dpkg --install "$deb"
 sh install.sh --uninstall
 is_removed
 
-: without Python 3.15 or a dependency, the wheel of 0.5 stays as it is
-PIP_FIND_LINKS=/old/wheels sh /old/deploy/install.sh "$old_wheel"
-rejected "$wheel" 'Python 3.15 is needed'
+: without a dependency, the wheel of 0.6 stays as it is
 mv /tmp/python3.15 /usr/local/bin
+mkdir /old/wheels
+PIP_FIND_LINKS=/old/wheels sh /old/deploy/install.sh --no-snapshot "$old_wheel"
 not env PIP_FIND_LINKS=/old/wheels sh install.sh --no-snapshot "$wheel" 2>/tmp/error
 grep '^error: pip could not install' /tmp/error
 is_old /opt/knarr/venv
 
-: with both it is upgraded, and can go back without its dependencies
+: with its dependencies it is upgraded, and can go back without its dependencies
 offline sh install.sh --no-snapshot "$wheel"
 runs_on /opt/knarr/venv 3.15
 [ "$(grep -c ^ExecStart= /usr/local/lib/systemd/system/knarr.service)" = 1 ]

@@ -2,7 +2,7 @@
 # Tests the packages that `sh deploy/package.sh` has built. Needs root and the package registries; not part of tests/run.sh.
 # usage: sh tests/manual.sh packages [pythons|install|arm64|source ...]      no argument: all of them
 #   pythons  the wheel with the newest and with the lowest versions of its dependencies
-#   install  install.sh in a minimal Debian: install, upgrade, remove, install again, upgrade from 0.5 and go back
+#   install  install.sh in a minimal Debian: install, upgrade, remove, install again, upgrade from 0.6 and go back
 #   arm64    the arm64 package under qemu-user, with conda-forge's Python; needs micromamba
 #   source   pip install from the sdist, from git and from a directory; compiles three times
 # DIST=DIR: the packages (dist). SUITES: Debian's (bookworm trixie).
@@ -57,10 +57,10 @@ stage_pythons() {
     check_wheel --resolution lowest-direct -r pyproject.toml --all-extras
 }
 
-# old_packages DIRECTORY: the scripts of 0.5, and what they make of a stand-in for its wheel
+# old_packages DIRECTORY: the scripts of 0.6, and what they make of a stand-in for its wheel
 old_packages() {
     mkdir "$1"
-    git archive "$(release_commit 0.5)" deploy LICENSE | tar -x -C "$1" || fail "this clone lacks the release 0.5" "run: git fetch --unshallow"
+    git archive "$(release_commit 0.6)" deploy LICENSE | tar -x -C "$1" || fail "this clone lacks the release 0.6" "run: git fetch --unshallow"
     python tests/manual/packages/stand_in.py "$1"
     python "$1/deploy/packaging/deb.py" "$1"/knarr-*.whl "$1"
 }
@@ -78,8 +78,6 @@ stage_install() {
         cp /etc/hosts /etc/resolv.conf "$copy/etc"
         # The wheels' dependencies, as for a host that cannot reach PyPI
         pip download -q --only-binary :all: -d "$copy/wheels" "$dist"/knarr-*_"$(uname -m)".whl
-        minor=$(chroot "$copy" apt-cache show python3 | sed -n 's/^Version: \(3\.[0-9]*\).*/\1/p')
-        pip download -q --only-binary :all: --python-version "$minor" -d "$copy/old/wheels" pyyaml
         # All processes and mounts of the test end with these namespaces.
         unshare --pid --kill-child --root "$copy" --mount sh -c 'mount -t proc proc /proc && sh /tests/install.sh'
     done

@@ -1,6 +1,6 @@
 """Tiny wheels that install like knarr's. Their command only prints its version.
 
-usage: python stand_in.py DIRECTORY      writes one for 0.5, which depends on an extension module
+usage: python stand_in.py DIRECTORY      writes one for 0.6
 """
 
 import platform
@@ -10,7 +10,7 @@ from pathlib import Path
 
 
 def write_wheel(directory: Path, version: str, python: str, dependency: str = "") -> Path:
-    """python: the wheel's tag, such as cp311. dependency: a module that the command imports, and its package."""
+    """python: the wheel's tag, such as cp315. dependency: a module that the command imports, and its package."""
     tag = f"{python}-abi3-linux_{platform.machine()}"
     module, _, package = dependency.partition("=")
     metadata = f"Metadata-Version: 2.1\nName: knarr\nVersion: {version}\n"
@@ -35,4 +35,4 @@ def write_wheel(directory: Path, version: str, python: str, dependency: str = ""
 
 
 if __name__ == "__main__":
-    write_wheel(Path(sys.argv[1]), "0.5.0", "cp311", "yaml._yaml=pyyaml")
+    write_wheel(Path(sys.argv[1]), "0.6.0", "cp315")

@@ -13,7 +13,7 @@ from knarr.kits.system.process import Process
 
 from tests.support.clusters import Done, eventually, run
 
-API_PORT, RAFT_PORT = 6443, 6444
+API_PORT = 6443
 WAIT_SECONDS = 300
 
 
@@ -30,10 +30,6 @@ class Machine:
     @property
     def pki(self) -> Path:
         return self.data_dir / "pki"
-
-    @property
-    def raft_address(self) -> str:
-        return f"{self.address}:{RAFT_PORT}"
 
     def attempt(self, *arguments: str | Path, stdin: str | None = None) -> Done:
         enter = ("nsenter", f"--net=/run/netns/{self.namespace}")
@@ -83,14 +79,14 @@ class Machine:
         self.knarr("up", "--detach", *flags)
         self.wait_until_healthy()
 
-    def tls_context(self, certificate: Path | None = None) -> ssl.SSLContext:
-        certificate = certificate or self.pki / "admin.crt"
+    def tls_context(self) -> ssl.SSLContext:
+        certificate = self.pki / "admin.crt"
         context = ssl.create_default_context(cafile=self.pki / "ca.crt")
         context.load_cert_chain(certificate, certificate.with_suffix(".key"))
         return context
 
-    def request(self, method: str, path: str, body: Any = None, certificate: Path | None = None) -> tuple[int, Any]:
-        context = self.tls_context(certificate)
+    def request(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
+        context = self.tls_context()
         connection = http.client.HTTPSConnection(self.address, API_PORT, timeout=60, context=context)
         content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
         try:

@@ -1,13 +1,12 @@
-"""Goal: a rolling upgrade from an earlier release loses no write and restarts no pod. One from 0.2 also migrates to
-the Raft CA. After one from 0.6, one master and three can go back with every write and its history.
+"""Goal: a rolling upgrade from the last release loses no write and restarts no pod. One master and three can go back
+with every write and its history.
 
 Method: three masters and a node in network namespaces run real containers, while clients write to every master. On
 the way, masters crash, go back, join and leave. Start it with `sh tests/manual.sh upgrade`.
 
-usage: python -m tests.manual.upgrade.run RELEASE OLD_KNARR IMAGES
+usage: python -m tests.manual.upgrade.run OLD_KNARR IMAGES [SCENARIO ...]
 """
 
-import base64
 import json
 import shutil
 import sys
@@ -18,19 +17,13 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-from knarr.kits.crypto.certificates import PEM, make_key, pem_of_key
-
-from tests.manual.upgrade import features, way_back
+from tests.manual.upgrade import way_back
 from tests.manual.upgrade.machines import WAIT_SECONDS, Machine
 from tests.manual.upgrade.writers import Writers
-from tests.support import raft_port
 from tests.support.clusters import KNARR, eventually
 from tests.support.hosts import hosts
 
 PODS = "/api/v1/namespaces/default/pods"
-CSRS = "/apis/certificates.k8s.io/v1/certificatesigningrequests"
 NODE_PORT = 30080
 # Each start of the container serves a different page.
 SERVE = "cat /proc/sys/kernel/random/uuid /config/text > /www/index.html && exec httpd -f -p 8080 -h /www"
@@ -98,76 +91,19 @@ def page(machine: Machine) -> str:
     return eventually(fetch, WAIT_SECONDS, 1)
 
 
-def signing_request(name: str, key) -> dict:
-    """A request for a client certificate with the masters' group."""
-    subject = x509.Name.from_rfc4514_string(f"CN={name},O=knarr:masters")
-    request = x509.CertificateSigningRequestBuilder().subject_name(subject).sign(key, hashes.SHA256())
-    encoded = base64.b64encode(request.public_bytes(PEM)).decode()
-    usages = ["digital signature", "client auth"]
-    spec = {"request": encoded, "signerName": "kubernetes.io/kube-apiserver-client", "usages": usages}
-    return {"metadata": {"name": name}, "spec": spec}
-
-
-def approve(master: Machine, name: str) -> None:
-    approval = {"status": {"conditions": [{"type": "Approved", "status": "True", "reason": "Test"}]}}
-    master.api("PATCH", f"{CSRS}/{name}/approval", approval)
-
-
-def certificate_by_csr(master: Machine, directory: Path) -> Path:
-    """The old release signs a certificate with the masters' group for any user whose request is approved."""
-    key, path = make_key(), directory / "user.crt"
-    master.api("POST", CSRS, signing_request("early", key))
-    approve(master, "early")
-    issued = eventually(lambda: master.api("GET", f"{CSRS}/early")["status"].get("certificate"), WAIT_SECONDS, 1)
-    path.write_bytes(base64.b64decode(issued))
-    path.with_suffix(".key").write_bytes(pem_of_key(key))
-    return path
-
-
-def kept(master: Machine, name: str, directory: Path) -> Path:
-    """A copy of one of a master's certificates, with its key."""
-    for suffix in ("crt", "key"):
-        shutil.copy(master.pki / f"{name}.{suffix}", directory)
-    return directory / f"{name}.crt"
-
-
-def is_migrated(master: Machine) -> bool:
-    return not (master.pki / "member.crt").exists()
-
-
 def voters(master: Machine) -> set[str]:
     return {each["name"] for each in master.api("GET", "/knarr/v1/members")["members"] if each["voter"]}
 
 
-def join_and_leave(guest: Machine, program: Path, master: Machine, migrated: bool) -> None:
+def join_and_leave(guest: Machine, program: Path, master: Machine) -> None:
     guest.program = program
     guest.knarr(*guest.join_arguments(master, "--master"), "--runtime", "hollow")
     eventually(lambda: guest.name in voters(master), WAIT_SECONDS, 1)
-    assert is_migrated(guest) == migrated
     guest.knarr("leave")
     guest.name += "x"  # the old name stays taken for a while
 
 
-def check_identities(masters: list[Machine], stale: list[Path], kubelet_client: Path) -> None:
-    """stale: certificates of the cluster's CA that the old release accepted on the Raft port."""
-    for master in masters:
-        member = masters[0].pki / "raft.crt"
-        assert raft_port.accepts(master.raft_address, member)
-        assert not [each for each in stale if raft_port.accepts(master.raft_address, each)]
-        for certificate in (member, kubelet_client, master.pki / "kubelet-client.crt"):
-            assert master.request("GET", "/api", certificate=certificate)[0] == 401, certificate
-        assert master.request("POST", CSRS, signing_request("late", make_key()))[0] == 403
-    approve(masters[0], "pending")
-
-    def outcome() -> dict | None:
-        status = masters[0].api("GET", f"{CSRS}/pending")["status"]
-        return status if "certificate" in status or len(status["conditions"]) > 1 else None
-
-    status = eventually(outcome, WAIT_SECONDS, 1)
-    assert "certificate" not in status and status["conditions"][-1]["type"] == "Failed", status
-
-
-def upgrade_two_masters(masters: list[Machine], guest: Machine, old: Path, writers: Writers) -> None:
+def upgrade_hosts(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
     """While one master is down, writes prove that the other two reach each other."""
     first, second, third = masters
     step("upgrading m1")
@@ -181,83 +117,24 @@ def upgrade_two_masters(masters: list[Machine], guest: Machine, old: Path, write
     third.start()
 
     step("a new master joins at an old one, and an old master at a new one; both leave")
-    join_and_leave(guest, KNARR, second, is_migrated(second))
-    join_and_leave(guest, old, first, is_migrated(second))
+    join_and_leave(guest, KNARR, second)
+    join_and_leave(guest, old, first)
 
     step("upgrading m2")
     second.stop()
     writers.wait_for_writes(first, third)
     second.start(KNARR)
 
-
-def check_held_back(masters: list[Machine]) -> None:
-    step("m3 is old, so new kinds and fields are held back")
-    features.check_held_back(masters[:2], masters[2])
-
-
-def upgrade_last_master(masters: list[Machine], writers: Writers) -> None:
-    first, second, third = masters
     step("upgrading m3")
     third.stop()
     writers.wait_for_writes(first, second)
     third.start(KNARR)
 
-
-def upgrade_node(masters: list[Machine], node: Machine) -> None:
-    step("all masters serve the new kinds; a pod with a new field waits for n1")
-    features.check_served(masters)
-    features.create_waiting_pod(masters[0], node)
-
     step("upgrading n1")
     node.stop()
     node.start(KNARR)
-    features.check_pod_starts(masters[0])
-
-
-def roll(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
-    """The upgrade to the Raft CA."""
-    first, second, third = masters
-    upgrade_two_masters(masters, guest, old, writers)
-    check_held_back(masters)
-
-    step("m1 renews its certificates and crashes")
-    assert {"member", "raft"} <= set(first.knarr("certs", "renew").replace(",", " ").split())
-    first.crash()
-    writers.wait_for_writes(second, third)
-    first.start()
-
-    step("upgrading m3; the others wait for it while it is down")
-    third.stop()
-    writers.wait_for_writes(first, second)
-    assert [master.status()["cluster"]["standing"]["level"] for master in (first, second)] == [4, 4]
-    assert not any(is_migrated(master) for master in masters)
-    third.start(KNARR)
-    features.finish_upgrade(masters)
-
-    step("m2 crashes while the masters switch to the Raft CA")
-    second.crash()
-    eventually(lambda: is_migrated(first) and is_migrated(third), WAIT_SECONDS)
-    writers.wait_for_writes(first, third)
-    second.start()
-    eventually(lambda: is_migrated(second), WAIT_SECONDS)
-    upgrade_node(masters, node)
-
-
-def reject_old_release(masters: list[Machine], guest: Machine, old: Path, writers: Writers) -> None:
-    first, second, third = masters
-    step("the old release neither starts nor joins any more; the new one joins")
-    third.stop()
-    writers.wait_for_writes(first, second)
-    third.program = old
-    done = third.attempt("up", "--detach")
-    assert done.code == 1 and "start the newer version again" in done.err, done
-    third.start(KNARR)
-    assert is_migrated(third)
-    guest.program = old
-    done = guest.attempt(*guest.join_arguments(first, "--master"), "--runtime", "hollow")
-    assert done.code == 1 and "upgrade it first" in done.err, done
-    join_and_leave(guest, KNARR, first, migrated=True)
     writers.wait_for_writes(*masters)
+    assert "nothing is held back" in first.knarr("upgrade", "finish")
 
 
 def start_old_cluster(masters: list[Machine], node: Machine, old: Path, images: Path) -> None:
@@ -316,46 +193,7 @@ def databases(master: Machine) -> list[str]:
     return eventually(read, WAIT_SECONDS, 1)
 
 
-def finish_from_0_3(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
-    check_held_back(masters)
-    upgrade_last_master(masters, writers)
-    step("m3 goes back once more, and the upgrade is finished")
-    for program in (old, KNARR):
-        masters[2].stop()
-        masters[2].start(program)
-    features.finish_upgrade(masters)
-    upgrade_node(masters, node)
-    reject_old_release(masters, guest, old, writers)
-
-
-def finish_from_level_6(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
-    """No kind is held back, and the old release can still join until the upgrade is finished."""
-    features.check_served(masters)
-    upgrade_last_master(masters, writers)
-    step("upgrading n1")
-    node.stop()
-    node.start(KNARR)
-    step("a master of the old release joins and leaves")
-    join_and_leave(guest, old, masters[0], migrated=True)
-    writers.wait_for_writes(*masters)
-    step("the upgrade is finished")
-    assert "has risen from 6" in masters[0].knarr("upgrade", "finish")
-    reject_old_release(masters, guest, old, writers)
-
-
-def finish_at_same_level(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
-    upgrade_last_master(masters, writers)
-    step("upgrading n1")
-    node.stop()
-    node.start(KNARR)
-    writers.wait_for_writes(*masters)
-    assert "nothing is held back" in masters[0].knarr("upgrade", "finish")
-
-
-def upgrade_with_volumes(
-    finish: Callable[..., None], machines: list[Machine], old: Path, images: Path, directory: Path
-) -> None:
-    """finish: upgrades the last master and the node."""
+def upgrade(machines: list[Machine], old: Path, images: Path) -> None:
     *masters, node, guest = machines
     first, workers = masters[0], [*masters, node]
     start_old_cluster(masters, node, old, images)
@@ -366,8 +204,7 @@ def upgrade_with_volumes(
 
     writers = Writers(masters)
     with writers.running():
-        upgrade_two_masters(masters, guest, old, writers)
-        finish(masters, node, guest, old, writers)
+        upgrade_hosts(masters, node, guest, old, writers)
 
     step("checking writes, pods, volumes and records")
     writers.check()
@@ -396,54 +233,12 @@ def report(writers: Writers, pods: dict[str, tuple]) -> None:
     )
 
 
-def upgrade_from_0_2(machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
-    *masters, node, guest = machines
-    first, workers = masters[0], [*masters, node]
-    start_old_cluster(masters, node, old, images)
-    pods, pages = ready_pods(first), [page(each) for each in workers]
-    assert len(set(pages)) == len(workers) and all(each.endswith("hello") for each in pages), pages
-    stale = [certificate_by_csr(first, directory), kept(first, "member", directory)]
-    assert all(raft_port.accepts(first.raft_address, each) for each in stale)
-    kubelet_client = kept(first, "kubelet-client", directory)
-    assert first.request("GET", "/api", certificate=kubelet_client)[0] == 200
-    first.api("POST", CSRS, signing_request("pending", make_key()))
-
-    writers = Writers(masters)
-    with writers.running():
-        writers.wait_for_writes(*masters)
-        roll(masters, node, guest, old, writers)
-        reject_old_release(masters, guest, old, writers)
-
-    step("checking writes, pods and certificates")
-    writers.check()
-    assert [page(each) for each in workers] == pages
-    eventually(lambda: len(ready_pods(first)) == len(pods), WAIT_SECONDS, 1)
-    assert ready_pods(first) == pods
-    for pod in first.api("GET", PODS)["items"]:  # the masters reach every agent
-        first.api("GET", f"{PODS}/{pod['metadata']['name']}/log")
-    check_identities(masters, stale, kubelet_client)
-
-    step("replacing the keys that the old release made")
-    first.knarr("keys", "rotate")
-    assert first.request("GET", "/api", certificate=stale[0])[0] == 200
-    first.knarr("keys", "retire", "--grace", "0s")
-    assert [master.request("GET", "/api", certificate=stale[0])[0] for master in masters] == [401, 401, 401]
-    assert [page(each) for each in workers] == pages and ready_pods(first) == pods
-    report(writers, pods)
-
-
-def go_back(master_count: int, machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
+def go_back(master_count: int, machines: list[Machine], old: Path, images: Path) -> None:
     way_back.go_there_and_back(machines[:master_count], machines[3:4], images, step)
 
 
-Scenario = Callable[[list[Machine], Path, Path, Path], None]
-UPGRADES: dict[str, list[Scenario]] = {
-    "0.2": [upgrade_from_0_2],
-    "0.3": [partial(upgrade_with_volumes, finish_from_0_3)],
-    "0.4": [partial(upgrade_with_volumes, finish_from_level_6)],
-    "0.5": [partial(upgrade_with_volumes, finish_from_level_6)],
-    "0.6": [partial(go_back, 1), partial(go_back, 3), partial(upgrade_with_volumes, finish_at_same_level)],
-}
+Scenario = Callable[[list[Machine], Path, Path], None]
+SCENARIOS: dict[str, Scenario] = {"rolling": upgrade, "back-1": partial(go_back, 1), "back-3": partial(go_back, 3)}
 
 
 def run_on_new_hosts(scenario: Scenario, old: Path, images: Path) -> None:
@@ -452,7 +247,7 @@ def run_on_new_hosts(scenario: Scenario, old: Path, images: Path) -> None:
     with hosts(len(names)) as places:
         machines = [Machine(name, *place, directory / name, old) for name, place in zip(names, places, strict=True)]
         try:
-            scenario(machines, old, images, directory)
+            scenario(machines, old, images)
         except BaseException:
             for logs in directory.glob("*/logs"):
                 shutil.copytree(logs, directory / f"{logs.parent.name}-logs")
@@ -468,5 +263,5 @@ def run_on_new_hosts(scenario: Scenario, old: Path, images: Path) -> None:
 
 
 if __name__ == "__main__":
-    for each in UPGRADES[sys.argv[1]]:
-        run_on_new_hosts(each, Path(sys.argv[2]).absolute(), Path(sys.argv[3]).absolute())
+    for name in sys.argv[3:] or SCENARIOS:
+        run_on_new_hosts(SCENARIOS[name], Path(sys.argv[1]).absolute(), Path(sys.argv[2]).absolute())

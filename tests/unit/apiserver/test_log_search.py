@@ -259,7 +259,7 @@ def test_failing_nodes_are_named_and_the_others_are_shown(mocks):
         "cut": "its response was cut off",
         "forger": "it sent an invalid record",
         "impostor": "its certificate is not valid",
-        "kubelet": "it stores no logs, because it runs a kubelet or an older knarr",
+        "kubelet": "it stores no logs, because it runs a kubelet",
         "nowhere": "it has no valid address and port",
         "stopped": "connection refused",
     }

@@ -67,7 +67,6 @@ DENIED = Forbidden(403, "Forbidden", 'User "a" cannot get resource "history"', {
     [
         (NotFound(404, "", "404 page not found"), HistoryUnavailable),
         (Forbidden(403, "Forbidden", 'User "a" cannot get path "/knarr/v1/history"'), HistoryUnavailable),
-        (BadRequest(400, "BadRequest", "history is off on this master"), HistoryUnavailable),  # release 0.5
         (BadRequest(400, "BadRequest", "other words", {"causes": [{"reason": "HistoryOff"}]}), HistoryUnavailable),
         (b"<html>", HistoryUnavailable),
         (BadRequest(400, "BadRequest", "invalid selector"), BadRequest),

@@ -16,7 +16,7 @@ A, B, END = b'{"time":"a"}', b'{"time":"b"}', b'{"end":true}\n'
 LOST = b'{"notice":{"reason":"Lost","message":"lost","node":"m","lines":2}}\n'
 AWAY = b'{"notice":{"reason":"NodeUnavailable","message":"away","node":"n"}}\n'
 CUT_OFF = "ConnectionFailed: the log search was cut off, so its result is partial"
-UNSUPPORTED = "NotFound: this server cannot search logs: it is not knarr, or an older release"
+UNSUPPORTED = "NotFound: this server cannot search logs: it is not knarr"
 SECOND = 10**9
 
 

@@ -9,7 +9,6 @@ from unittest.mock import Mock
 
 import pytest
 from knarr.agent import SHUTDOWN_SIGNAL
-from knarr.cli.verbs import loglevel
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates
@@ -157,10 +156,3 @@ def test_the_signal_that_ended_a_role_is_logged(running: Supervisor, caplog: pyt
     running.roles["agent"].child.kill()
     running.handle_exit(running.roles["agent"])
     assert [each.signal for each in caplog.records if "a role ended" in each.message] == [9]
-
-
-def test_loglevel_rejects_roles_that_report_no_version(running: Supervisor, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(loglevel, "load", lambda _: running.config)
-    with pytest.raises(Refusal, match="fixed log level: server, controllers, agent"):
-        loglevel.command.callback(None, "debug")
-    assert not running.config.paths.log_level.exists()

@@ -14,7 +14,7 @@ from knarr.client import ApiError, HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
 from knarr.compose import image_data
-from knarr.compose.image_data import find_moves
+from knarr.compose.image_data import refuse_losing_image_data
 from knarr.compose.image_versions import Images
 from knarr.compose.names import PART_OF
 from knarr.compose.stored import Stored
@@ -247,28 +247,25 @@ def test_only_a_new_image_that_no_node_describes_counts_as_unread(site):
         assert images.unread == unread
 
 
-def test_the_files_of_a_0_5_container_are_moved_or_the_release_is_refused(site):
-    pod = site.run_as_release_0_5()
+def test_the_files_of_a_0_5_container_stop_the_release(site):
+    site.run_as_release_0_5()
     site.config = {"Volumes": {"/data": {}}}
     made = site.converted()
-    (move,) = find_moves(site.stored, made)
-    assert (name_of(move.pod), list(move.claims)) == (name_of(pod), ["/data"])
-    site.older = {pod["spec"]["nodeName"]}
     with pytest.raises(Refusal, match="web may have data in its image's VOLUME /data"):
-        find_moves(site.stored, made)
+        refuse_losing_image_data(site.stored, made)
 
 
-def test_files_that_cannot_be_moved_stop_the_release(site, monkeypatch):
+def test_the_files_of_several_replicas_stop_the_release(site, monkeypatch):
     pod = site.run_as_release_0_5(scale=2)
     site.config = {"Volumes": {"/data": {}}}
     made = site.converted(scale=2)
     monkeypatch.setattr(image_data, "fetch_facts", AsyncMock(side_effect=ApiError(403, "Forbidden", "you may not")))
     with pytest.raises(Refusal, match="does not tell: you may not"):
-        find_moves(site.stored, made)
+        refuse_losing_image_data(site.stored, made)
     written = Facts(None, False, [], {}, troubles=(Trouble("data-in-image-volume", "web", "/data", "", "/data/rows"),))
     monkeypatch.setattr(image_data, "fetch_facts", AsyncMock(return_value={pod["metadata"]["uid"]: written}))
     with pytest.raises(Refusal, match="web has written /data/rows"):
-        find_moves(site.stored, made)
+        refuse_losing_image_data(site.stored, made)
 
 
 def workload(namespace, **spec):

@@ -1,7 +1,6 @@
 """Goal: what an agent reports comes back as findings, all at once, and only while it is current. Method: the agent's
 side writes into a Node, and `node_findings` reads it."""
 
-import json
 import re
 import time
 
@@ -99,23 +98,15 @@ def test_a_restart_ends_a_fault_only_once_its_probe_has_passed_or_stays_silent(m
 
 
 @pytest.mark.parametrize("pressures", [(), ("DiskPressure",)])
-def test_the_facts_of_conditions_come_from_fields_or_else_from_the_sentences_of_release_0_5(pressures):
-    old = node_with(entries=[TASKS, *conditions(pressures, "", *DISK_FACTS)])
+def test_the_facts_of_conditions_come_from_fields(pressures):
+    entries = [TASKS, *conditions(pressures, "", *DISK_FACTS)]
     reports = reporting()
     reports.describe_conditions(bool(pressures), *DISK_FACTS, ["registries", "sweeper"])
-    new = node_with(reports, [each | {"message": "reworded"} for each in old["status"]["conditions"]])
+    new = node_with(reports, [each | {"message": "reworded"} for each in entries])
     facts = {"namespaces": "db, web", "largestClaims": "db/data (37% of the disk)", "unusedImages": "2 GiB"}
-    assert node_faults.disk_facts(old) == node_faults.disk_facts(new) == facts
-    assert sorted(reasons(old)) == sorted(reasons(new)) == [*(pressures or ["NamespaceBeyondShare"]), "TasksFailing"]
-    assert node_faults.failing_task_names(old) == ["registries"]
+    assert node_faults.disk_facts(new) == facts
+    assert sorted(reasons(new)) == [*(pressures or ["NamespaceBeyondShare"]), "TasksFailing"]
     assert node_faults.failing_task_names(new) == ["registries", "sweeper"]
-
-
-def test_the_pod_traffic_of_release_0_5_is_read():
-    text = json.dumps({"pod-traffic": "pods cannot reach the pods of b (hint: use vxlan)"})
-    (finding,) = node_findings(node_with(**{"knarr.dev/conflicts": text}), 0)
-    assert (finding.reason, finding.hint) == ("PodsUnreachable", "use vxlan")
-    assert finding.evidence == ("pods cannot reach the pods of b",)
 
 
 def test_the_hint_for_a_silent_node_leads_to_its_status_before_its_removal():

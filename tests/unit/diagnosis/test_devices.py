@@ -12,7 +12,7 @@ def finding_of(*objects):
 
 
 def test_a_runtime_without_cdi_is_named():
-    message = "the device a.b/c=d needs CDI, which containerd 1.6.20 lacks or has disabled"
+    message = "RuntimeLacksCDI: the device a.b/c=d needs CDI, which containerd 1.6.20 lacks or has disabled"
     finding = finding_of(pod(state={"waiting": {"reason": "CreateContainerConfigError", "message": message}}))
     assert "containerd 1.6.20" in finding.evidence[0] and "CDI" in finding.hint
 

@@ -11,6 +11,7 @@ from knarr.agent.node.status import conditions
 from knarr.client.errors import Forbidden
 from knarr.client.resources import EVENTS, NODES, PODS
 from knarr.client.wire import finish
+from knarr.conventions.node_reports import KEY, Report, encode
 from knarr.conventions.pod_causes import PodCause
 from knarr.diagnosis import diagnose, run
 from knarr.volumes.disk.local_volumes import VolumeUnavailable
@@ -107,8 +108,6 @@ def test_a_missing_local_volume_gets_a_cure_that_its_event_cannot_choose():
     assert "it is missing" in finding.evidence[0] and "reboot" not in str(finding)
 
 
-DISK_SHARE = "the namespace has used up its share of this node's disk. Run `reboot`"
-MEMORY_SHARE = "the namespace has used up its share of this node's memory for pod objects"
 TOO_LARGE = "the pod has 300 containers; the limit is 250"
 
 
@@ -124,8 +123,6 @@ def findings_of(status, events=(), **spec):
     [
         (PodCause.DISK_SHARE.message("any words"), "separate pod"),
         (PodCause.OTHER_SHARE.message("any words"), "another node"),
-        (DISK_SHARE, "separate pod"),  # release 0.5
-        (MEMORY_SHARE, "another node"),  # release 0.5
         (TOO_LARGE, "split"),
     ],
 )
@@ -150,12 +147,14 @@ def test_a_limit_from_before_the_start_does_not_explain_an_ephemeral_container()
     status = {"phase": "Running", "startTime": "2999-01-01T00:00:00Z"}
     status["conditions"] = [{"type": "Ready", "status": "True"}]
     status["ephemeralContainerStatuses"] = [{"name": "e", "state": {"waiting": {}}}]
-    events = [f"Warning NodeLimitExceeded: No container can start: {MEMORY_SHARE}"]
+    events = [f"Warning NodeLimitExceeded: No container can start: {TOO_LARGE}"]
     assert not findings_of(status, events, ephemeralContainers=[{"name": "e"}])
 
 
 def test_an_eviction_for_the_disk_share_gets_its_cure():
-    (finding,) = findings_of({"phase": "Failed", "reason": "Evicted", "message": DISK_SHARE})
+    (finding,) = findings_of(
+        {"phase": "Failed", "reason": "Evicted", "message": PodCause.DISK_SHARE.message("any words. Run `reboot`")}
+    )
     assert "separate pod" in finding.hint
 
 
@@ -169,8 +168,9 @@ def test_a_node_names_the_namespace_that_is_beyond_its_disk_share():
 
 def test_a_node_with_a_short_disk_names_its_unused_images():
     status = {"conditions": conditions(["DiskPressure"], "", unused_images="2 GiB")}
+    reports = encode([Report("DiskPressure", {"unusedImages": "2 GiB"})])
     client = MemoryApi()
-    client.put(NODES, "n", status=status)
+    client.put(NODES, "n", status=status, metadata={"annotations": {KEY: reports}})
     (finding,) = finish(diagnose(client, NODES, "n", "")).findings
     assert finding.evidence[0].endswith("unused loaded images take 2 GiB") and "knarr image prune" in finding.hint
 

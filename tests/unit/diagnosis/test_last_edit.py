@@ -9,6 +9,7 @@ import pytest
 from knarr.client import resources
 from knarr.client.errors import BadRequest, ConnectionFailed, Forbidden, NotFound
 from knarr.client.history import HISTORY_PATH
+from knarr.conventions.history import HISTORY_OFF
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_micro_time, format_time, seconds_or_zero
 
@@ -295,7 +296,7 @@ def test_a_gap_that_may_hide_a_later_edit_is_noted(gap, is_noted):
     "failure",
     [
         NotFound(404, "NotFound", "404 page not found"),
-        BadRequest(400, "BadRequest", "history is off"),
+        BadRequest(400, "BadRequest", "history is off", {"causes": [{"reason": HISTORY_OFF}]}),
         Forbidden(403, "Forbidden", "no", {"kind": "history"}),
         ConnectionFailed("timed out"),
     ],

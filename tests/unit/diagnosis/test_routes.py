@@ -72,7 +72,7 @@ async def test_an_event_gives_only_evidence():
 def test_the_text_of_a_fault_does_not_depend_on_the_words_of_its_event():
     fault = Fault("HostConflict", "a path with ; hint: in it")
     event = _summarize_event(_event("name", {"namespace": "shop"}, fault) | {"message": "other words"})
-    assert Fault.from_event(event.reason, event.message, event.detail) == fault
+    assert Fault(event.reason, event.detail) == fault
 
 
 async def test_a_missing_traefik_leads_to_its_daemon_set():

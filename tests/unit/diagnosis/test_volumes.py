@@ -3,6 +3,7 @@
 import pytest
 from knarr.agent.node.status import conditions
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS
+from knarr.conventions.node_reports import KEY, Report, encode
 
 from tests.unit.diagnosis.fake_api import (
     FakeApi,
@@ -129,6 +130,8 @@ def test_a_claim_that_names_a_deleted_volume_points_to_its_restore(volume, is_re
 
 def test_disk_pressure_names_the_namespace_and_the_claim():
     reported = conditions(["DiskPressure"], "", ["db"], "db/data (80% of the disk)")
-    (finding,) = FakeApi([stored("Node", "full", status={"conditions": reported})]).why(NODES, "full").findings
+    node = stored("Node", "full", status={"conditions": reported})
+    node["metadata"]["annotations"] = {KEY: encode([Report("DiskPressure", {"namespaces": "db"})])}
+    (finding,) = FakeApi([node]).why(NODES, "full").findings
     assert finding.evidence[0].endswith("share: db; the largest claims are db/data (80% of the disk)")
     assert "separate pod" in finding.hint

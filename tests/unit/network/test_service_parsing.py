@@ -48,12 +48,6 @@ def test_former_addresses_and_the_record_do_not_depend_on_words():
     assert matches_record([OURS], reworded) and recorded_ports(reworded) == {("TCP", 80)}
 
 
-def test_hosts_of_release_0_5_still_find_their_words():
-    assert pool.CANDIDATES_PREFIX == "Held by one of these nodes: "
-    assert pool.FORMER_PREFIX == "It lost these addresses when they left the pool: "
-    assert pool.NO_ENDPOINTS == "no node in the subnet of the pool has a ready pod of this Service"
-
-
 def test_a_record_keeps_the_time_of_the_first_one():
     assert new_record([record()], [], [], NOW.replace(year=2027))["lastTransitionTime"] == "2026-01-01T00:00:00Z"
 

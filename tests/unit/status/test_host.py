@@ -15,8 +15,7 @@ from knarr.cluster.api.group_record import Group, GroupRecord
 from knarr.cluster.api.peers import Peer
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import failures
-from knarr.conventions.image_space import UNUSED_IMAGES
-from knarr.conventions.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS
+from knarr.conventions.node_reports import KEY, Report, encode
 from knarr.kits.build_stamp import BUILD
 from knarr.status import host_status, master_status, roles, survey
 
@@ -162,16 +161,8 @@ def test_a_role_that_starts_shows_its_log_and_an_old_one_its_version(host):
         (condition("MemoryPressure"), "m1 is low on memory\nhint: it evicts pods"),
         (condition("MemoryPressure", "False"), "^$"),
         (
-            condition("DiskPressure", message=f"{BEYOND_SHARE}db{UNUSED_IMAGES}9 MiB{LARGEST_CLAIMS}db/a"),
-            f"or inodes: {BEYOND_SHARE}db{UNUSED_IMAGES}9 MiB{LARGEST_CLAIMS}db/a\nhint: remove unused images",
-        ),
-        (
             condition("DiskPressure", "False", reason="NamespaceBeyondShare", message="db is too big"),
             "db is too big\nhint: enlarge",
-        ),
-        (
-            condition("DiskPressure", "False", reason="NamespaceBeyondShare", message=f"db{UNUSED_IMAGES}9 MiB"),
-            "hint: remove unused images",
         ),
         (condition("DiskPressure", "False", message="enough space"), "^$"),
         (
@@ -189,6 +180,8 @@ def test_the_conditions_of_the_node(host, reported, said):
 
 def test_the_node_says_what_fills_its_disk(host):
     host.set_conditions(*node_status.conditions(["DiskPressure"], "", ["db"], "db/data (80% of the disk)", "90 MiB"))
+    fields = {"unusedImages": "90 MiB", "namespaces": "db", "largestClaims": "db/data (80% of the disk)"}
+    host.api.change(NODES, "m1", {"metadata": {"annotations": {KEY: encode([Report("DiskPressure", fields)])}}})
     facts = {"unusedImages": "90 MiB", "namespacesBeyondShare": "db", "largestClaims": "db/data (80% of the disk)"}
     assert host.report()["node"].items() >= (facts | {"pressures": ["DiskPressure"]}).items()
     assert re.search("share: db; unused loaded images take 90 MiB.*db/data.*\n.*knarr image prune", host.problem())

@@ -34,12 +34,11 @@ def first_node(host):
 
 
 def test_every_host_without_ipv6_is_named_before_anything_changes(host):
-    put_node(host, "off", support="the sysctl turns IPv6 off")
+    for name in ("a", "b"):
+        put_node(host, name, support="it is off")
     with pytest.raises(Refusal) as refused:
         add(host)
-    assert sorted(refused.value.message.splitlines()) == [
-        "node off cannot have IPv6: the sysctl turns IPv6 off",
-    ]
+    assert sorted(refused.value.message.splitlines()) == [f"node {name} cannot have IPv6: it is off" for name in "ab"]
     assert not host.api.writes
 
 
@@ -138,8 +137,8 @@ def test_a_lost_range_is_reported_and_restored(host):
 def test_settings_that_are_not_in_effect_are_a_problem(host):
     assert host.report()["ipv6"] is None
     host.configure(ipv6_cluster_cidr="fd00:3::/56", ipv6_service_cidr=SERVICES)
-    put_node(host, "m1", support="")
-    assert "the cluster has no IPv6 yet: node m1 cannot have IPv6: it runs a release" in host.problem()
+    put_node(host, "m1", support="it is off")
+    assert "the cluster has no IPv6 yet: node m1 cannot have IPv6: it is off" in host.problem()
     put_node(host, "m1")
     add(host)
     assert f"have no effect: the cluster's pods have {PODS}, not fd00:3::/56" in host.problem()

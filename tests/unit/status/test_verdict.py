@@ -174,16 +174,12 @@ def test_a_change_in_progress_does_not_fail_the_whole_verdict(host):
 
 def test_the_whole_verdict_has_what_only_another_master_sees(host):
     second = add_master(host, "m2")
-    third = add_master(host, "m3")
     assert whole(host) == (0, [], [])
     finding = FaultType("ClusterBackupFailing").finding(host_ref("m2"), "the last backup failed", "mount its disk")
     second.responses[VERDICT_PATH] = {"findings": [finding.to_dict()], "unchecked": ["the history: refused"]}
     assert whole(host) == (1, ["error ClusterBackupFailing m2"], ["on m2, the history: refused"])
     assert "error: on m2: the last backup failed\n" in host.invoke("--all").output
     assert not host.problem()
-    second.responses[VERDICT_PATH] = NO_FAULTS
-    third.responses[VERDICT_PATH] = api_error(404)
-    assert whole(host) == (1, [], ["master m3, which has an earlier release; run `knarr status` there"])
 
 
 @pytest.mark.parametrize(

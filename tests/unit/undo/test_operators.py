@@ -2,14 +2,12 @@
 a control plane in this process."""
 
 import itertools
-import json
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
 import pytest
 from knarr.client.errors import ApiError, BadRequest, Forbidden, Invalid
-from knarr.client.history import HISTORY_PATH
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.protocol import Object, Resource
@@ -236,37 +234,15 @@ def test_without_the_right_an_object_stays_deleted_unless_it_is_named(cluster: C
     assert "ownerReferences" not in client.get("configmap/data").metadata
 
 
-def act_as_release_0_5(monkeypatch: Any, *, for_history: bool) -> None:
-    """That release ignores the options of a recreation, and its history lacks the field."""
-    request = HttpClient.request
+def record_as_release_0_5(monkeypatch: Any) -> None:
+    """A history of that release does not say which object an undo has recreated."""
     call = HttpClient.call
 
     async def older_write(self: HttpClient, method: str, path: str, params: Any = None, *rest: Any) -> Any:
         known = {name: value for name, value in (params or {}).items() if name not in ("recreates", "keepStatus")}
         return await call(self, method, path, known, *rest)
 
-    async def older(self: HttpClient, method: str, path: str, **options: Any) -> bytes:
-        body = await request(self, method, path, **options)
-        if path != HISTORY_PATH or not for_history:
-            return body
-        page = json.loads(body)
-        for change in page["changes"]:
-            del change["recreates"]
-        return json.dumps(page).encode()
-
-    monkeypatch.setattr(HttpClient, "request", older)
     monkeypatch.setattr(HttpClient, "call", older_write)
-
-
-def test_a_master_of_0_5_gets_no_object_whose_status_it_would_drop(client: SyncClient, monkeypatch: Any) -> None:
-    client.delete(finished(client, "a"))
-    with monkeypatch.context() as patch:
-        act_as_release_0_5(patch, for_history=True)
-        assert "release 0.5" in client.undo().missing[0].text
-    act_as_release_0_5(monkeypatch, for_history=False)  # Another master answers the write.
-    with pytest.raises(UndoFailed, match=r"a master of release 0\.5 would drop the status"):
-        client.undo()
-    assert client.list(RECORD) == []
 
 
 # Identity
@@ -277,7 +253,7 @@ def test_an_object_is_not_taken_for_another_of_its_name(
     client: SyncClient, monkeypatch: Any, is_recorded: bool
 ) -> None:
     if not is_recorded:
-        act_as_release_0_5(monkeypatch, for_history=True)
+        record_as_release_0_5(monkeypatch)
     client.delete(client.apply(new("v1/ConfigMap", "a", data={"life": "first"})))
     first = last_entry(client)
     client.undo(first)

@@ -45,8 +45,7 @@ def write(file: Path, container_ids: Iterable[str]) -> None:
 def hook_file(directory: Path, name: str) -> Path:
     """The file that marks a postStart hook as unfinished.
 
-    The file holds the container's attempt number, and is written before the container starts. knarr 0.5 wrote no such
-    file, so the hooks of containers from that version count as finished.
+    The file holds the container's attempt number, and is written before the container starts.
     """
     return directory / f"post-start-{name}"
 

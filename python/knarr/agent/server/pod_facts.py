@@ -141,7 +141,7 @@ class PodFacts:
                 for source, has_changed in changed_sources(spec, container.annotations, lookup).items():
                     sources[source] = has_changed or sources.get(source, False)
         missing = await self._missing(view.pod) if running else set()
-        # Do not report a missing object as changed too. Otherwise `knarr why` of release 0.5 would advise a restart.
+        # Do not report a missing object as changed too. A restart would not help.
         for kind, name, _ in missing:
             sources.pop(f"{kind}/{name}", None)
         accounts = shared.tokens.account_uids(metadata["uid"]) if running and mounts_token(view.pod) else ()

@@ -64,7 +64,7 @@ class UserNamespaces:
         return replace(spec, labels=labels, namespaces=replace(spec.namespaces, host_ids=ids))
 
     def is_assigned(self, sandbox: Sandbox) -> bool:
-        """Whether the sandbox has its pod's range. A sandbox from release 0.3 has no user namespace."""
+        """Whether the sandbox has its pod's range."""
         return self._ranges.get(sandbox.uid) == _recorded_range(sandbox)
 
     def starting(self, spec: SandboxSpec) -> AbstractContextManager[None]:

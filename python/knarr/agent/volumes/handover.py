@@ -4,7 +4,7 @@
     agent/handovers/NAMESPACE/CLAIM-UID/         without `files`: the move into the volume may be unfinished
 
 The files are moved after the container has stopped, so a database's files are consistent. The pod is not deleted until
-the files are saved.
+the files are saved. Only `knarr compose up` of 0.6 asks for this, so the module goes when 0.6 is no longer supported.
 """
 
 import errno

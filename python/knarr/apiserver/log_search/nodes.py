@@ -37,8 +37,7 @@ _ERROR_BYTES_MAX: Final = 300
 class NodeList:
     """The nodes to search: all but hollow ones, or the node named `only`. Raises StatusError if that node is missing.
 
-    without_store: the nodes whose host has not set `logs.store`. Hosts of release 0.5 do not report the setting, so
-    they are never in `without_store`.
+    without_store: the nodes whose host has not set `logs.store`.
     """
 
     def __init__(self, local: Local, only: str) -> None:
@@ -109,7 +108,7 @@ def _cached_tls(pki_dir: str | None, *_certificates: bytes) -> ssl.SSLContext:
 
 async def _check_status(response: aiohttp.ClientResponse) -> None:
     if response.status == 404:
-        raise NodeError("it stores no logs, because it runs a kubelet or an older knarr")
+        raise NodeError("it stores no logs, because it runs a kubelet")
     if response.status != 200:
         text = (await response.content.read(_ERROR_BYTES_MAX)).decode(errors="replace")
         raise NodeError(f"it responded with {response.status}: {' '.join(text.split())}")

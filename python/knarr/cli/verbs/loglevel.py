@@ -9,7 +9,6 @@ from knarr.cluster.supervision import log_level
 from knarr.cluster.supervision.processes import find_by_command_line, supervisor_of
 from knarr.kits.log_format import LEVELS
 from knarr.kits.text.printing import echo
-from knarr.status.roles import describe_roles
 
 
 @click.command()
@@ -22,9 +21,6 @@ def command(data_dir: str | None, level: str | None) -> None:
         find_by_command_line(role, config.data_dir) for role in config.processes
     ):
         raise Refusal("nothing is running here", "start it with `knarr up --log-level LEVEL`")
-    if old := ", ".join(name for name, role in describe_roles(config).items() if role.get("version") == ""):
-        hint = "finish the upgrade by restarting knarr on this host"
-        raise Refusal(f"processes of 0.3 or earlier have a fixed log level: {old}", hint)
     if level is not None:
         log_level.override(config, level)
     echo(log_level.read(config))

@@ -45,7 +45,7 @@ class Quota(TypedDict):
     is_set: bool
 
 class Members(TypedDict, total=False):
-    """GET /knarr/v1/members. Earlier releases lack `group` and `quota`."""
+    """GET /knarr/v1/members."""
 
     cluster: str
     members: list[Member]

@@ -38,7 +38,7 @@ def default_bytes(memory_bytes: int) -> int:
 
 
 def lines(cluster: Members, is_on_etcd: bool = False) -> list[str]:
-    """The status lines for a response to GET /knarr/v1/members. An earlier release reports no quota."""
+    """The status lines for a response to GET /knarr/v1/members."""
     if not (quota := cluster.get("quota")):
         return []
     share = quota["used_bytes"] / quota["quota_bytes"]

@@ -20,9 +20,7 @@ LABEL: Final = "knarr.dev/settings"
 """A Node's label with the `fingerprint` of the values that its agent runs with."""
 _POOL: Final = "load_balancer_pool"
 _POOL_WITH_IPV6: Final = "load_balancer_pool_with_ipv6"
-"""A host of release 0.4 would not start with IPv6 in its pool, so a document has such a pool under a name that 0.4
-skips.
-"""
+"""A stored document has the pool twice if it has IPv6 addresses: whole under this name, and without them."""
 
 
 class Change(NamedTuple):

@@ -8,7 +8,6 @@ conventions/volume_reports.py explains the marks. In a cluster that was never re
 claims that were scheduled to it.
 """
 
-import math
 from collections import defaultdict
 from contextlib import suppress
 from datetime import datetime
@@ -26,23 +25,18 @@ from knarr.conventions.volume_reports import (
     UnconfirmedVolume,
     unconfirmed_volumes,
 )
-from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import format_names
 
 WAIT_SECONDS_MIN: Final = 30.0
 """Nodes that joined after the snapshot have this long to register again."""
 WAIT_SECONDS_MAX: Final = 180.0
-"""Nodes that appear within this time are asked.
-
-A node that is ready for this long without reporting runs an earlier release.
-"""
+"""Nodes that appear within this time are asked."""
 
 
 class _Report(NamedTuple):
     node: str
     request: str  # "GROUP TIME". GROUP identifies the new group of masters that the restore created.
     is_answered: bool
-    ready_since: float  # infinite while the node is not ready
 
 
 def find_forgotten(views: Views, claim: Claim, chosen_node: str) -> UnconfirmedVolume | None:
@@ -85,15 +79,14 @@ def awaited_reports(views: Views, now: datetime) -> str:
 
 
 def overdue_nodes(views: Views, now: datetime) -> list[str]:
-    """The nodes that were asked for a report after a restore, and have been down since.
+    """The nodes that were asked for a report after a restore, and have not answered.
 
     Any claim's data may be on one of these nodes.
     """
     group = views.settings.get("restored_group")
     if not group or _wait_began(views, now) is not None:
         return []
-    silent = (each for each in _reports(views) if each.request.startswith(f"{group} ") and not each.is_answered)
-    return [each.node for each in silent if now.timestamp() - each.ready_since < WAIT_SECONDS_MAX]
+    return [each.node for each in _reports(views) if each.request.startswith(f"{group} ") and not each.is_answered]
 
 
 def _wait_began(views: Views, now: datetime) -> int | None:
@@ -117,8 +110,7 @@ def _reports(views: Views) -> list[_Report]:
 def _report(node: Node) -> _Report | None:
     request = node.annotation(REPORT_REQUEST)
     is_answered = node.annotation(REPORT_ANSWER) == request
-    ready_since = seconds_or_zero(node.ready_since) if node.ready == "True" else math.inf
-    return _Report(node.name, request, is_answered, ready_since) if _has_disk(node) else None
+    return _Report(node.name, request, is_answered) if _has_disk(node) else None
 
 
 def _sorted_reports(reports: list[_Report | None]) -> list[_Report]:

@@ -124,7 +124,6 @@ class Node(ObjectRow):
     runtime: Annotated[str | None, "status.nodeInfo.containerRuntimeVersion"]
     port: Annotated[int | None, "status.daemonEndpoints.kubeletEndpoint.Port"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
-    ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
 
     def annotation(self, annotation: str) -> str:
         return (self.annotations or {}).get(annotation, "")

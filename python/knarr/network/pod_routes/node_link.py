@@ -55,7 +55,7 @@ def read_link(address: str, always_tunnel: bool) -> NodeLink | None:
 
 
 def parse_link(node: Mapping[str, Any]) -> NodeLink | None:
-    """The link that a Node publishes. None for a hollow node, an earlier release, or an invalid annotation."""
+    """The link that a Node publishes. None for a hollow node, a kubelet, or an invalid annotation."""
     text = (node["metadata"].get("annotations") or {}).get(ANNOTATION)
     if not text:
         return None

@@ -148,7 +148,7 @@ def is_direct(here: LocalNode, peer: Peer) -> bool:
     """
     if here.always_tunnel or peer.address not in here.segment:
         return False
-    if peer.link is None:  # The peer runs an earlier release, which decides by the subnet alone.
+    if peer.link is None:  # The peer runs a kubelet, or has not published its link yet.
         return True
     return not here.is_on_vpn and not peer.link.needs_tunnel and here.address in peer.link.subnet
 

@@ -46,7 +46,7 @@ Namespaces = Callable[[], set[str]]
 
 
 class PolicySink(VersionSink):
-    """Drops policies outside the listed namespaces. Kubernetes and older masters send every namespace's policies."""
+    """Drops policies outside the listed namespaces. Kubernetes sends every namespace's policies."""
 
     def __init__(self, handler: Callable[[Key, Object | None], None]) -> None:
         super().__init__(handler)

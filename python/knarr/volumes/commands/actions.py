@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Client
@@ -14,16 +13,10 @@ from knarr.kits.text.printing import echo
 from knarr.volumes.commands import follow, listing
 from knarr.volumes.conventions import tasks as volume_tasks
 from knarr.volumes.master import masters, objects, tasks
-from knarr.volumes.master.checkpoints import RestoreCheckpoint
 from knarr.volumes.master.inventory import Inventory, read_inventory
 from knarr.volumes.master.sources import Source
 from knarr.volumes.master.tasks import Request
 lazy from knarr.volumes.master.documents import BackupRow, BinItem, Listing, Options
-
-OLD_MASTER: Final = (
-    "a master of an older release ran this. It checks neither what the bin loses, nor whether other claims belong to"
-    " the same backup; see `knarr volume list`"
-)
 
 
 async def run(client: Client, request: Request, agrees: Callable[[str], bool] | None = None) -> None:
@@ -35,11 +28,7 @@ async def run(client: Client, request: Request, agrees: Callable[[str], bool] | 
             # only reports the failed restore again.
             with suppress(ApiError):
                 await tasks.mark_seen(client, task)
-        plan = task.read_checkpoint()
-        has_source = isinstance(plan, RestoreCheckpoint) and plan.source is not None
-        if (has_source or plan.must_finish) and plan.reservation is None:
-            echo(f"warning: {OLD_MASTER}", err=True)
-        answer = plan.answer
+        answer = task.read_checkpoint().answer
         if answer is None or ("options" in answer and not (agrees and agrees(f"{task.state.error}.\nGo on?"))):
             follow.raise_if_failed(task)
             return

@@ -61,8 +61,7 @@ def describe(inventory: Inventory, config_maps: list[Object], is_wanted: Callabl
 def _facts(inventory: Inventory, config_maps: list[Object]) -> VolumeFacts:
     """The facts for a listing.
 
-    The facts come from the agents' fresh answers. The Node objects lag some seconds behind, and an agent of release 0.5
-    never reports this data on its Node.
+    The facts come from the agents' fresh answers. The Node objects lag some seconds behind.
     """
     facts = VolumeFacts(inventory.nodes.values(), volume_tasks.summarize(config_maps))
     binned = {(entry["node"], entry["volume"]) for entry in inventory.bin}

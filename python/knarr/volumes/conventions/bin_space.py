@@ -1,7 +1,7 @@
 """Predicts which entries a node would delete from its recycle bin if its disk usage grew. Everything here is pure.
 
 A node deletes bin entries while the free space on their disk is below the reserve. `GET /volumes` reports each
-disk under `disks`, and names the `disk` of each volume and entry. An agent of release 0.5 reports neither.
+disk under `disks`, and names the `disk` of each volume and entry.
 """
 
 from collections.abc import Mapping

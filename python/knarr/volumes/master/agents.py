@@ -23,10 +23,6 @@ class NodeUnreachable(Exception):
     """The agent did not respond, or went away in the middle of a job. Whether the job has ended is unknown."""
 
 
-class UnknownJob(Refusal):
-    """The agent is of an older release."""
-
-
 class Channel(NamedTuple):
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
@@ -148,8 +144,6 @@ class Agent:
                 raise self._unreachable(error) from None
             if code != expected and expected == 101:
                 raise LookupError(code)
-            if code in (404, 405):
-                raise UnknownJob(f"the knarr on node {self.name} is too old for this", "upgrade it")
             if code != expected:
                 raise Refusal(f"node {self.name} refuses the request with status {code}", "see its agent's log")
             yield Channel(reader, writer)

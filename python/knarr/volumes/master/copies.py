@@ -13,7 +13,7 @@ from knarr.kits.objects import name_of
 from knarr.volumes.conventions.backups import BackupResult
 from knarr.volumes.conventions.bin_space import Amount
 from knarr.volumes.master import objects
-from knarr.volumes.master.agents import Agent, Channel, NodeUnreachable, UnknownJob, join_channels
+from knarr.volumes.master.agents import Agent, Channel, NodeUnreachable, join_channels
 from knarr.volumes.master.context import Context
 from knarr.volumes.master.repository import Repository
 from knarr.volumes.master.results import RepositoryDamaged, record_result
@@ -31,9 +31,7 @@ async def measure(context: Context, source: Source, node: str) -> Amount:
         measured = await (await context.agent(source.node)).prepare({"source": source.id})
         return Amount(measured["used"], measured.get("files", 0))
     if source.length > source.used:
-        # Ignore a refusal: either the agent is of release 0.5 and lacks this job, or restic is missing, which `fetch`
-        # reports later.
-        with suppress(Refusal):
+        with suppress(Refusal):  # restic is missing, which `fetch` reports later.
             if not (await (await context.agent(node)).sparse())["keeps_holes"]:
                 return Amount(source.length, source.files)
     return Amount(source.used, source.files)
@@ -41,8 +39,7 @@ async def measure(context: Context, source: Source, node: str) -> Amount:
 
 async def require_restic(context: Context, node: str) -> None:
     """Raises Refusal if a node cannot fetch backups. Also raises NodeUnreachable."""
-    with suppress(UnknownJob):  # Release 0.5 lacks this job, so a missing restic shows only during the fetch.
-        await (await context.agent(node)).sparse()
+    await (await context.agent(node)).sparse()
 
 
 async def fetch_backup(context: Context, receiver: Agent, source: Source, claim: str, entry: str) -> str:

@@ -13,7 +13,7 @@ Options = TypedDict(
         "of": str,  # restore: the claim whose data is restored
         "from": str,  # restore
         "stop_pods": bool,  # restore
-        "only": bool,  # restore: skip the other claims of the same moment. Release 0.5 never sends this key.
+        "only": bool,  # restore: skip the other claims of the same moment.
         "again": bool,  # restore: go ahead even if this repeats the last restore
         "lost_host": str,  # restore: only while the volume is still on this host
         "accept": list[str],  # restore, move: see room.py
@@ -52,7 +52,7 @@ class Reservation(TypedDict):
 
 
 class SavedSource(TypedDict):
-    """A `Source` of sources.py. Release 0.5 fails on any further key."""
+    """A `Source` of sources.py."""
 
     kind: Literal["bin", "backup", "directory"]
     id: str

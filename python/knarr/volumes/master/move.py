@@ -169,8 +169,7 @@ class Move:
         twice = 0
         for (name, claim), size in zip(claims.items(), sizes, strict=True):
             if (await old.users({"volume": name, "claim": claim}))["users"]:
-                # An agent of release 0.5 does not report `largest`.
-                twice = max(twice, size.get("largest", size["used"]))
+                twice = max(twice, size["largest"])
         growth = _total(sizes).minus(_total(copied))
         need = room.Need(
             node=self._node,

@@ -142,15 +142,10 @@ async def _other_sources(context: Context, inventory: Inventory, choice: SourceC
 
     The request must name all claims, because that is what keeps two tasks from working on one claim at the same time.
     """
-    is_only = context.options.get("only")
-    if is_only or (is_only is None and first.kind != "backup"):
+    if context.options.get("only"):
         return []
     others = await partners.find_partners(context, inventory, choice, first)
     names = [each.claim for each in others]
-    if is_only is None:  # The command is of release 0.5, which cannot answer a `Question`.
-        if others:
-            choice.warnings.append(f"it was backed up together with {', '.join(names)}, which is not restored")
-        return []
     claims = [context.options["of"], *names]
     if claims != context.task.request.claims:
         message = f"{first} belongs together with data of {', '.join(names) or 'no other claim'}"

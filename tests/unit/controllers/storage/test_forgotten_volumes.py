@@ -101,13 +101,11 @@ def test_a_node_that_is_newer_than_the_snapshot_has_time_to_return(cluster: Clus
     assert cluster.phase_after(3600) == "Pending"
 
 
-@pytest.mark.parametrize(("answering", "seconds"), [(["n1", "n2"], 30), (["n1"], 180)])
-def test_the_wait_ends_and_does_not_begin_again_with_the_controllers(cluster: Cluster, answering, seconds: int) -> None:
-    """A node that is ready, and does not answer, runs an earlier release."""
+def test_the_wait_ends_and_does_not_begin_again_with_the_controllers(cluster: Cluster) -> None:
     cluster.set_ready("n2")
     cluster.start_from(cluster.snapshot())
-    cluster.report(*answering)
-    assert cluster.create_claim("n1") == cluster.phase_after(seconds - 1) == "Pending"
+    cluster.report("n1", "n2")
+    assert cluster.create_claim("n1") == cluster.phase_after(29) == "Pending"
     cluster.start_from(cluster.snapshot())
     assert cluster.phase_after(1) == "Bound"
 

@@ -264,13 +264,6 @@ async def test_a_claim_of_the_pod_that_is_left_as_it_is_gets_a_warning(world, ca
     assert "warning: its pods also use shop/wal" in capsys.readouterr().err
 
 
-@on_jumping_clock
-async def test_a_command_of_an_older_release_restores_one_claim_with_a_warning(world):
-    await back_up_and_change(world)
-    state = await world.restore(stop_pods=True)
-    assert contents(world) == ["first", "second"] and "backed up together with shop/wal" in state.messages[0]
-
-
 @pytest.mark.parametrize("when", ["before", "during the copy"])
 @pytest.mark.parametrize(("operation", "deleted"), [("move", "data"), ("move", "wal"), ("restore", "wal")])
 @on_jumping_clock

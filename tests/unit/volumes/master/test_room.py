@@ -6,8 +6,6 @@ import asyncio
 import pytest
 from knarr.cluster.refusal import Refusal
 from knarr.volumes.commands import actions
-from knarr.volumes.master import tasks
-from knarr.volumes.master.tasks import Request
 
 from tests.support.jumping_clock import on_jumping_clock, running
 from tests.unit.volumes.master.world import CLAIM
@@ -167,16 +165,6 @@ async def test_the_command_deletes_only_after_a_yes_to_the_list(world, answer):
                 await actions.move(world.api, [CLAIM], "b", (), None if answer is None else agrees)
     assert (world.data()[0], entries(world, "b")) == (("b", []) if answer else ("a", [entry]))
     assert [entry in question for question in questions] == ([] if answer is None else [True])
-
-
-@on_jumping_clock
-async def test_the_command_says_if_an_older_master_has_skipped_the_checks(world, capsys):
-    async with running(actions.run(world.api, Request("move", [CLAIM], {"node": "b"}))):
-        (task,) = await tasks.list_tasks(world.api)
-        state = '{"phase": "done", "plan": {"must_finish": true}}'
-        await world.api.patch(tasks.CONFIG_MAPS, task.name, {"data": {"state": state}}, tasks.NAMESPACE)
-        await asyncio.sleep(1)
-    assert "a master of an older release ran this" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("operation", ["move", "restore"])

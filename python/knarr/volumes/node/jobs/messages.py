@@ -37,7 +37,7 @@ class Directory(TypedDict):
 class Entry(Directory):
     """An entry of the bin. Its `name` is its id."""
 
-    volume: str  # the name that the volume had; an older agent leaves this out
+    volume: str  # the name that the volume had, if it is recorded
     reason: str
     time: float
     expires: float
@@ -85,7 +85,7 @@ class BackupOutcome(TypedDict):
     consistency: Consistency
     snapshots: dict[str, str]  # by volume
     frozen_seconds: float
-    as_of: NotRequired[float]  # The snapshots have every write before this Unix time. Release 0.5 leaves it out.
+    as_of: NotRequired[float]  # The snapshots have every write before this Unix time.
     problem: str  # why the backup is only `live`; "" if the pod has asked not to be frozen
 
 
@@ -113,7 +113,7 @@ class Measurement(TypedDict):
     since: int  # nanoseconds, by the sender's clock
     used: int
     files: NotRequired[int]
-    largest: NotRequired[int]  # the size of the largest file, in bytes
+    largest: int  # the size of the largest file, in bytes
 
 
 class BackdatedRequest(TypedDict):

@@ -85,8 +85,8 @@ class Node:
     def require_room(self, directory: Path, needed: int, claim: str, is_checked: bool) -> None:
         """Raises JobError unless this many more bytes fit. Blocks.
 
-        is_checked: whether the master has checked which entries of the bin the copy would evict. A master of release
-        0.5 does not check, so its copy must not evict any entry, including the data that the copy replaces.
+        is_checked: whether the master has checked which entries of the bin the copy would evict. A task that 0.5
+        has stored was not checked, so its copy must not evict any entry, including the data that the copy replaces.
         """
         disk = self.measure(directory)
         space = disk["space"]
@@ -98,7 +98,7 @@ class Node:
         is_low = needed > 0 and bin_space.is_low(disk, bin_space.Amount(needed))
         if is_low and not is_checked and self._has_data_at_stake(directory, claim):
             message = f"the copy would leave so little space on node {self.name} that its bin would lose data"
-            raise JobError(message, f"{hint}. Once the masters are upgraded, the command lists that data")
+            raise JobError(message, f"{hint}. Run the command again to see that data")
 
     def _has_data_at_stake(self, directory: Path, claim: str) -> bool:
         volumes = self.volumes
