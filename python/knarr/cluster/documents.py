@@ -101,7 +101,6 @@ class JoinReply(TypedDict, total=False):
     keys: dict[str, str]  # The files for `pki`.
     encryptionKeys: str
     invitation: str  # Base64.
-    raftCARequired: bool
     store: EtcdAccess
 
 

@@ -19,7 +19,6 @@ from knarr.cluster.api.group_record import Group, GroupRecord
 from knarr.cluster.config import Config, load, with_defaults, write_private
 from knarr.cluster.hosts.recovery import record_new_group
 from knarr.cluster.hosts.store_replacement import move_entries
-from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import store_settings
 from knarr.cluster.settings.validation import validate
@@ -73,9 +72,6 @@ def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say
     move_store_aside(config)
     if not kept and is_dir(config.paths.history):  # The history refers to the old revisions.
         move_entries(config.paths.history, old_store_path(config) / config.paths.history.name)
-    # Allow the legacy CA again. A cluster on etcd has its own feature level, so an older version of knarr may run and
-    # copy the data back.
-    (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)
     write_private(moved.paths.external, b"")
     group_record.write(moved, GroupRecord(group_record.new_successor_group(moved.store_cluster, earlier)))
     moved.save()

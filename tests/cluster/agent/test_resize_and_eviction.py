@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from knarr.agent.node.machine import measure
 from knarr.agent.node.pressure import Observation
-from knarr.agent.pods.podspec import cgroup, sidecar_limits_marker
+from knarr.agent.pods.podspec import cgroup
 from knarr.agent.server.handlers import Response
 from knarr.settings.declarations import Settings
 
@@ -93,21 +93,6 @@ async def test_pods_go_for_the_disk_they_use(node: TestNode, monkeypatch) -> Non
     assert node.ready("small")
     disk = Observation(50_000_000, 100_000_000), disk[1]
     await node.api.until(lambda: node.condition("DiskPressure")[0] == "False")
-
-
-async def test_a_sidecar_that_an_earlier_release_started_may_exceed_its_storage_limit(node: TestNode) -> None:
-    sidecar = {"name": "s", "image": "knarr.dev/busybox:1", "command": ["sh", "-c", LOOP], "restartPolicy": "Always"}
-    limited = sidecar | {"resources": {"limits": {"ephemeral-storage": "1Mi"}}}
-    for name in ("old", "new"):
-        node.run(name, {"command": ["sh", "-c", LOOP]}, initContainers=[limited])
-        await node.until_ready(name)
-    sidecar_limits_marker(node.agent.facts(), node.api.get("pods", "old")).unlink()
-    for name in ("old", "new"):
-        container = node.status(name)["initContainerStatuses"][0]["containerID"].partition("://")[2]
-        await node.agent.runtime.exec_sync(container, ["sh", "-c", "head -c 3000000 /dev/zero >/file"], 60)
-    await node.until_ended("new")
-    assert node.status("new")["reason"] == "Evicted"
-    assert node.ready("old") and "Evicted" not in [reason for _, reason, _ in node.api.events("old")]
 
 
 async def test_a_namespace_cannot_take_all_process_ids(tmp_path: Path) -> None:

@@ -1,5 +1,5 @@
-"""Goal: the Raft CA and the cluster's CA give no rights at each other's ports, and a server ends the migration by
-itself. Method: a hollow cluster."""
+"""Goal: the Raft CA and the cluster's CA give no rights at each other's ports.
+Method: a hollow cluster."""
 
 import json
 from collections.abc import Iterator
@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from knarr.cluster.config import load
 from knarr.cluster.hosts.join_request import request_join
-from knarr.cluster.pki import host_certificates, raft_ca
+from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
 
 from tests.support import raft_port
-from tests.support.clusters import KNARR, Cluster, cluster, eventually, run
+from tests.support.clusters import KNARR, Cluster, cluster, run
 
 ADDRESS, OTHER = "127.77.0.91", "127.77.0.92"
 
@@ -53,14 +53,3 @@ def test_a_master_of_an_earlier_release_cannot_join(master: Cluster) -> None:
         request_join(f"https://{ADDRESS}:{master.port}", authority, token, request)
     members = json.loads(run(KNARR, "member", "list", "-o", "json", "--data-dir", master.data_dir).out)
     assert [each["name"] for each in members] == [master.node]
-
-
-def test_a_server_ends_the_migration_by_itself(master: Cluster, forged: Path) -> None:
-    assert master.down().code == 0
-    for path in (master.data_dir / "pki").glob("raft*"):
-        path.unlink()
-    done = master.up()
-    assert done.code == 0, done.err
-    eventually(lambda: not (master.data_dir / "pki/member.crt").exists())
-    assert (master.data_dir / "pki" / raft_ca.REQUIRED).exists()
-    assert not raft_port.accepts(f"{ADDRESS}:{master.port + 1}", forged)

@@ -27,7 +27,7 @@ class Host:
         self.missing_paths = ""
         self.driver = "cgroupfs"
         self.containerd = Mock(endpoint="unix:///own", start=self.wait("containerd"), stop_if_restartable=AsyncMock())
-        self.cgroups = Mock(legacy_slices=lambda _instance: {"u": "old.slice"}, container_settings=lambda: {"a": "1"})
+        self.cgroups = Mock(container_settings=lambda: {"a": "1"})
         self.images = AsyncMock(revision=0, has_any=lambda: False)
         self.network, self.qos, self.pid_shares = Mock(), Mock(), Mock()
         self.qos.return_value.prepare = self.wait("cgroups")
@@ -132,14 +132,13 @@ async def test_a_reservation_that_leaves_nothing_is_refused_before_the_runtime_s
     assert "containerd" not in host.steps
 
 
-@pytest.mark.parametrize(("driver", "slices"), [("systemd", {"u": "old.slice"}), ("cgroupfs", {})])
-async def test_the_facts_are_read_again_only_when_they_are_old(host, monkeypatch, driver, slices):
+async def test_the_facts_are_read_again_only_when_they_are_old(host, monkeypatch):
     clock = SimpleNamespace(monotonic=lambda: now)
     monkeypatch.setattr(runtime, "time", clock)
-    now, host.driver = 1000.0, driver
+    now = 1000.0
     read_facts = (await host.build()).runtime.facts
     facts = read_facts()
-    assert (facts.instance, facts.legacy_slices, facts.unified) == (instance_id(host.config), slices, {"a": "1"})
+    assert (facts.instance, facts.unified) == (instance_id(host.config), {"a": "1"})
     now += runtime.FACTS_SECONDS
     assert read_facts() is facts
     now += 1

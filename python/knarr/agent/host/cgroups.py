@@ -10,8 +10,7 @@ in it. With the systemd driver the groups are slices (slices.py):
 
     /knarrID.slice/knarrID-kubepods.slice/knarrID-kubepods-burstable.slice/knarrID-kubepods-burstable-podUID.slice
 
-Monitoring agents recognize pods by the word `kubepods`. Up to knarr 0.3, slice paths had no `kubepods` level. A cgroup
-cannot be moved, so pods from those versions keep their legacy slices.
+Monitoring agents recognize pods by the word `kubepods`.
 """
 
 import logging
@@ -95,10 +94,6 @@ def trial_path(instance: str, driver: CgroupDriver) -> str:
     return root_path(f"{instance}-trial", driver)
 
 
-def legacy_burstable_path(instance: str) -> str:
-    return slices.cgroup_path(f"knarr{instance}", "burstable")
-
-
 def missing_controller_message(name: str) -> str:
     """The message for a controller that the kernel does not offer."""
     text = f"the {name} cgroup controller is not available, so {name} limits cannot be enforced"
@@ -131,16 +126,6 @@ class Cgroups:
         if self.unified:
             return controller in (self.root / "cgroup.controllers").read_text().split()
         return is_dir(self.root / controller)
-
-    def legacy_slices(self, instance: str) -> dict[str, str]:
-        """Find the slices of pods that are not below `kubepods`. Returns their paths by pod uid."""
-        top = root_path(instance, "systemd")
-        paths = {}
-        for _, folder in self._controller_directories(top):
-            for group in (*glob(folder, "*-pod*.slice"), *glob(folder, "*/*-pod*.slice")):
-                if "-kubepods-" not in group.name:
-                    paths[_slice_uid(group)] = f"{top}/{group.relative_to(folder)}"
-        return paths
 
     def pod_uids(self, instance: str, driver: CgroupDriver) -> set[str]:
         """Find the pods that have a group below `kubepods`, in any hierarchy."""

@@ -11,13 +11,12 @@ from pathlib import Path
 
 from knarr.kits import tree
 from knarr.kits.shares import TENANT
-from knarr.kits.system.presence import exists
 from knarr.kits.tree import disk_usage
 from knarr.volumes.disk.local_volumes import LocalVolumes, Record
 from knarr.volumes.disk.sizes import VolumeSizes
 
 from ..host.cgroups import Cgroups
-from ..pods.podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir, sidecar_limits_marker
+from ..pods.podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir
 from ..pods.resources import pod_total
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Image, Runtime
@@ -108,7 +107,7 @@ class DiskAccounting:
         volumes += disk_usage(pod_dir(facts, pod) / "containers")
         with suppress(FileNotFoundError):
             volumes += hosts_path(facts, pod).lstat().st_blocks * 512
-        return Usage(pod, disk=disk, volumes=volumes, limits_sidecars=exists(sidecar_limits_marker(facts, pod)))
+        return Usage(pod, disk=disk, volumes=volumes)
 
     async def usage_by_signal(
         self, signals: Iterable[str], workers: Sequence[PodWorker], stats: Stats

@@ -81,8 +81,6 @@ class OrphanRemover:
             return
         facts = self.facts()
         paths = [pod_cgroup_path(facts.instance, qos, uid, facts.cgroup_driver) for qos in QOS_CLASSES]
-        if uid in facts.legacy_slices:
-            paths.append(facts.legacy_slices[uid])
         try:
             for path in paths:
                 await asyncio.to_thread(self.cgroups.remove, path, True)

@@ -115,7 +115,6 @@ class Usage:
     disk: Mapping[str, int] = field(default_factory=dict)  # bytes by container name
     volumes: int = 0  # bytes on disk
     processes: int = 0
-    limits_sidecars: bool = True  # whether the pod's sidecars are held to their own ephemeral-storage limits
 
     @property
     def uid(self) -> str:
@@ -260,7 +259,7 @@ def eviction_message(signal: str, thresholds: Mapping[str, str], seen: Mapping[s
 
 def exceeded_limit(usage: Usage) -> tuple[str, str] | None:
     """The signal and the message for a pod that exceeds its ephemeral-storage limits."""
-    limits = _storage_limits(usage.pod, usage.limits_sidecars)
+    limits = _storage_limits(usage.pod)
     total = pod_total(usage.pod["spec"], "limits")["ephemeral-storage"]
     if all(c["name"] in limits for c in usage.pod["spec"]["containers"]) and usage.total_disk > total:
         return (
@@ -278,8 +277,8 @@ def has_storage_limit(pod: v1.Pod) -> bool:
     return bool(_storage_limits(pod))
 
 
-def _storage_limits(pod: v1.Pod, with_sidecars: bool = True) -> dict[str, str]:
-    sidecars = filter(is_sidecar, pod["spec"].get("initContainers") or ()) if with_sidecars else ()
+def _storage_limits(pod: v1.Pod) -> dict[str, str]:
+    sidecars = filter(is_sidecar, pod["spec"].get("initContainers") or ())
     return {
         c["name"]: c["resources"]["limits"]["ephemeral-storage"]
         for c in (*pod["spec"]["containers"], *sidecars)

@@ -5,14 +5,14 @@ So the Burstable group's weight is the sum of its pods' weights, and the BestEff
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from knarr.kits.tasks import Latch, report_failure, report_healthy
 
-from ..host.cgroups import Cgroups, legacy_burstable_path, missing_controller_message, qos_class_path, root_path
+from ..host.cgroups import Cgroups, missing_controller_message, qos_class_path, root_path
 from ..pods.resources import SHARES_MIN, pod_total, qos_class, shares
 from ..runtime import CgroupDriver, Limits
 
@@ -27,8 +27,8 @@ Settings = tuple[Limits, int | None]
 """A cgroup's CPU and memory settings, and its pid limit."""
 
 
-def _weight_of(pods: Iterable[v1.Pod], *classes: str) -> Settings:
-    requested = sum(pod_total(pod["spec"], "requests")["cpu"] for pod in pods if qos_class(pod) in classes)
+def _burstable_weight(pods: Iterable[v1.Pod]) -> Settings:
+    requested = sum(pod_total(pod["spec"], "requests")["cpu"] for pod in pods if qos_class(pod) == "Burstable")
     return Limits(cpu_shares=shares(requested)), None
 
 
@@ -40,30 +40,19 @@ class QosGroups:
     unreserved: Callable[[], Mapping[str, int]]  # the resources for all pods together
     pods: Callable[[], Iterable[v1.Pod]]  # the pods that have not ended
     pods_changed: Latch
-    legacy_uids: Collection[str] = ()  # the pods in legacy slices
     _applied: dict[str, Settings] = field(default_factory=dict)
 
     def _desired_settings(self) -> dict[str, Settings]:
         instance, driver, total = self.instance, self.driver, self.unreserved()
-        legacy: list[v1.Pod] = []
-        current: list[v1.Pod] = []
-        for pod in self.pods():
-            (legacy if self.legacy_uids and pod["metadata"]["uid"] in self.legacy_uids else current).append(pod)
         memory = total["memory"] if self.cgroups.has("memory") else 0
         pids = total["pid"] if self.cgroups.has("pids") else None
         everything = Limits(cpu_shares=shares(total["cpu"]), memory=memory), pids
-        settings: dict[str, Settings] = {
+        return {
             root_path(instance, driver): everything,
             qos_class_path(instance, "Guaranteed", driver): everything,
-            qos_class_path(instance, "Burstable", driver): _weight_of(current, "Burstable"),
+            qos_class_path(instance, "Burstable", driver): _burstable_weight(self.pods()),
             qos_class_path(instance, "BestEffort", driver): (Limits(cpu_shares=SHARES_MIN), None),
         }
-        # The legacy groups compete for CPU with `kubepods` as a whole. So give `kubepods` only the weight of its own
-        # pods' requests. Otherwise it would outweigh the legacy groups.
-        if legacy:
-            settings[qos_class_path(instance, "Guaranteed", driver)] = _weight_of(current, "Guaranteed", "Burstable")
-            settings[legacy_burstable_path(instance)] = _weight_of(legacy, "Burstable")
-        return settings
 
     async def prepare(self) -> None:
         """Create the top group before any pod: its files show what the kernel supports."""

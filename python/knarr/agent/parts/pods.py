@@ -177,7 +177,7 @@ async def _prepare_cgroups(
     def for_pods() -> dict[str, int]:
         return unreserved_resources(base.node.machine, config)
 
-    qos = QosGroups(cgroups, instance, driver, for_pods, base.table.active_pods, pods_changed, runtime.legacy_slices)
+    qos = QosGroups(cgroups, instance, driver, for_pods, base.table.active_pods, pods_changed)
     await qos.prepare()
     Freezer.of(cgroups).thaw_pods(root_path(instance, driver))
     limit = config.settings.pod_max_pids

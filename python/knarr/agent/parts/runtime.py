@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
@@ -39,7 +39,6 @@ class RuntimeParts:
     runtime_monitor: RuntimeMonitor | None
     logs: LogCollector
     cgroups: Cgroups | None
-    legacy_slices: Mapping[str, str]
     facts: Callable[[], NodeFacts]
 
 
@@ -59,7 +58,6 @@ async def build_runtime(base: BaseParts, stack: AsyncExitStack) -> RuntimeParts:
 
     info = await runtime.info()
     cgroups = Cgroups.detect() if config.real else None
-    legacy_slices = cgroups.legacy_slices(instance_id(config)) if cgroups and info.cgroup_driver == "systemd" else {}
     monitor = None
     if base.gate is not None:
         monitor = RuntimeMonitor(
@@ -79,8 +77,7 @@ async def build_runtime(base: BaseParts, stack: AsyncExitStack) -> RuntimeParts:
         runtime_monitor=monitor,
         logs=logs,
         cgroups=cgroups,
-        legacy_slices=legacy_slices,
-        facts=_FactsCache(config, base.node, cgroups, info.cgroup_driver, legacy_slices).get,
+        facts=_FactsCache(config, base.node, cgroups, info.cgroup_driver).get,
     )
 
 
@@ -118,7 +115,6 @@ class _FactsCache:
     node: NodeStatus
     cgroups: Cgroups | None
     cgroup_driver: CgroupDriver
-    legacy_slices: Mapping[str, str]
     _facts: NodeFacts | None = None
     _read_at: float = 0.0
 
@@ -142,6 +138,5 @@ class _FactsCache:
             resolv_conf=read_resolv_conf(config.resolv_conf),
             real=config.real,
             cgroup_driver=self.cgroup_driver,
-            legacy_slices=self.legacy_slices,
             unified=self.cgroups.container_settings() if self.cgroups is not None else {},
         )

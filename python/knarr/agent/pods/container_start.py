@@ -36,7 +36,6 @@ from .podspec import (
     log_dir,
     pod_dir,
     sandbox_spec,
-    sidecar_limits_marker,
     termination_file,
 )
 from .redaction import Redactor
@@ -109,8 +108,6 @@ class ContainerStarter:
             return
         log_dir(facts, pod).mkdir(parents=True, exist_ok=True)
         pod_dir(facts, pod).mkdir(parents=True, exist_ok=True)
-        if pod["spec"].get("initContainers"):
-            sidecar_limits_marker(facts, pod).touch()
 
     async def run_sandbox(self, pod: v1.Pod, spec: SandboxSpec) -> str:
         """Reserve the pod's ids and devices, and start its sandbox. Raises RuntimeCallError, OSError."""

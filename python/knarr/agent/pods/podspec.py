@@ -79,8 +79,6 @@ class NodeFacts:
     cgroup_driver: CgroupDriver = "cgroupfs"
     unified: Mapping[str, str] = field(default_factory=dict)
     """The cgroup v2 settings of every container."""
-    legacy_slices: Mapping[str, str] = field(default_factory=dict)
-    """The cgroups that pods keep from an earlier release, by uid."""
 
 
 def every_container(pod: v1.Pod) -> list[v1.Container]:
@@ -120,14 +118,6 @@ def log_dir_name(pod: v1.Pod) -> str:
 
 def hosts_path(node: NodeFacts, pod: v1.Pod) -> Path:
     return pod_dir(node, pod) / "etc-hosts"
-
-
-def sidecar_limits_marker(node: NodeFacts, pod: v1.Pod) -> Path:
-    """The marker file that turns on storage limits for a pod's sidecars.
-
-    knarr 0.3 ignored these limits. Pods from that version have no marker, so the limits do not stop them.
-    """
-    return pod_dir(node, pod) / "sidecar-limits"
 
 
 def termination_file(node: NodeFacts, pod: v1.Pod, container: str, attempt: int) -> Path:
@@ -276,7 +266,7 @@ def cgroup(pod: v1.Pod, node: NodeFacts) -> str:
     if not node.real:
         return ""
     uid = pod["metadata"]["uid"]
-    return node.legacy_slices.get(uid) or pod_cgroup_path(node.instance, qos_class(pod), uid, node.cgroup_driver)
+    return pod_cgroup_path(node.instance, qos_class(pod), uid, node.cgroup_driver)
 
 
 def _port_mappings(pod: v1.Pod) -> Iterator[PortMapping]:

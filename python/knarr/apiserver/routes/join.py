@@ -16,7 +16,7 @@ import datetime
 import ipaddress
 import re
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -160,11 +160,6 @@ def admit_master(context: RouteContext, name: str) -> dict[str, str]:
     # Read the rotation's state last. A rotation writes its state before the keys, so the state can be used to update
     # any key file that is one stage behind.
     return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if exists(folder / file)}
-
-
-def requires_raft_ca(standing: Mapping[str, Any]) -> bool:
-    """Whether all masters have agreed to accept only certificates of the Raft CA from each other."""
-    return bool(standing["level"] >= 5)
 
 
 def renew_certificates(context: RouteContext, request: Request) -> Response:

@@ -26,7 +26,6 @@ from knarr.cluster.api.group_record import Group, GroupRecord, parse_group
 from knarr.cluster.api.masters import save_addresses
 from knarr.cluster.api.old_masters import refuse_old_master
 from knarr.cluster.config import DEFAULTS, Config, write_private
-from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import dual_stack, security, store_settings
 from knarr.cluster.settings.host_config import FOLLOWED, SHARED
@@ -146,8 +145,6 @@ def join_as_master(
         # Reset a rejoining master's etcd settings, because the cluster may have migrated away from etcd.
         settings |= {name: DEFAULTS[name] for name in store_settings.ETCD_FIELDS} if replaces else {}
         contents["invitation"] = base64.b64decode(response["invitation"])
-        if response.get("raftCARequired"):
-            contents[f"pki/{raft_ca.REQUIRED}"] = b""
         return JoinResponse(settings, response["masters"], contents, group, response.get("encryptionKeys", ""))
     # If a flag of this host names a file, that file overrides the cluster's file.
     settings |= inherit_settings(response["store"]["settings"], given)

@@ -129,7 +129,7 @@ def _check_renewable(config: Config) -> None:
     _check_ca_file(config)
     try:
         for name in MASTER_FILES:
-            # A server of an earlier release may still run, and has no files of the Raft CA.
+            # A data directory of 0.2 gets the files of the Raft CA at its next start.
             if name != "raft" or exists(pki / "raft-ca.crt"):
                 _read_key_pair(pki, name)
     except Refusal as refusal:

@@ -86,7 +86,6 @@ def master_certificate_specs(config: Config) -> list[CertificateSpec]:
     ]
     return [
         CertificateSpec("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
-        *([member_certificate_spec(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
         *(replace(spec, host=host_identity(config)) for spec in host_specs),
     ]
 
@@ -138,10 +137,8 @@ def ensure(config: Config, anew: bool = False) -> None:
     is_new = not exists(folder / "ca.crt")
     authority, authority_key = ensure_authority(folder)
     ensure_token_key(folder)
-    if is_new and not config.store:
-        raft_ca.require_raft_ca(config)
-    if not raft_ca.is_migrating(config):
-        raft_ca.remove_legacy_certificate(config)
+    for name in ("member.crt", "member.key"):  # In data of 0.2, these opened the Raft port. Nothing renews them.
+        (folder / name).unlink(missing_ok=True)
     if not host_identity(config):  # The first master has no identity yet, and neither has a restored or renamed master.
         write_private(folder / JOINED_FILE, f"{config.node_name}:{0 if is_new else int(time.time())}".encode())
     for spec in master_certificate_specs(config):

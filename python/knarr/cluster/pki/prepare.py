@@ -32,7 +32,7 @@ RENEWAL_CHECK_SECONDS = 24 * 3600
 LOCK_SECONDS_MAX = 300.0
 STAMP = "checked.json"
 STAMP_VERSION = 3  # Raise this when a release needs different certificates, to invalidate older stamps.
-CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state", ".address")
+CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".state", ".address")
 KEPT_VOLUMES = ("volumes", "volume-records")  # `knarr leave` keeps these entries; see volumes/disk/local_volumes.py.
 LOST_AND_FOUND = "lost+found"  # This folder exists if a disk is mounted as the data directory.
 # These entries are left behind if a first start, a join or a restore is interrupted. They include the temporary files

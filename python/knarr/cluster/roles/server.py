@@ -12,7 +12,6 @@ from knarr.apiserver.history.options import HistoryOptions
 from knarr.apiserver.membership import state_if_alone
 from knarr.apiserver.options import HostHooks
 from knarr.apiserver.quota import MasterQuota
-from knarr.apiserver.routes.join import requires_raft_ca
 from knarr.apiserver.slow_syncs import SYNC_WATCH
 from knarr.cluster import store_guard
 from knarr.cluster.api import group_record, masters
@@ -20,7 +19,7 @@ from knarr.cluster.backup.backup_timer import BackupTimer
 from knarr.cluster.child import compute_in_child
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import raft_ca, rotation_state
-from knarr.cluster.pki.prepare import lock_directory, prepare
+from knarr.cluster.pki.prepare import prepare
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import key_followers, master_node, service_range, settings_followers
 from knarr.cluster.roles.api_address import ApiAddress
@@ -120,7 +119,6 @@ def run(config: Config) -> None:
         ipv6_listener.follow()
         settings.start(stop, lambda: state_if_alone(server.store))
         countdown.advance(time.monotonic())
-        is_migrated = finish_raft_ca_migration(server, config)
         supervised = notify.is_supervised()
         if supervised:
             ServerHandover(server.store, server.gateway, paths.handover, stop).listen()
@@ -131,8 +129,6 @@ def run(config: Config) -> None:
         if supervised:  # Without a supervisor, no agent will register.
             label_new_node(server, config, stop)
         while not stop.wait(until_tick(POLL_SECONDS)):
-            # Finish the migration only once, because a repeat could recreate deleted files.
-            is_migrated = is_migrated or finish_raft_ca_migration(server, config)
             is_range_confirmed = is_range_confirmed or service_range.confirm_service_cidr(server.local, config)
             master_node.reconcile(server.local, config)
             countdown.advance(time.monotonic())
@@ -216,23 +212,6 @@ def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> 
             return
 
 
-def finish_raft_ca_migration(server: ApiServer, config: Config) -> bool:
-    """Stop trusting the cluster's CA on the Raft port, once all masters have agreed that they know the Raft CA. Returns
-    whether that is done."""
-    if not raft_ca.is_migrating(config):
-        return True
-    if not requires_raft_ca(server.store.standing()):
-        return False
-    try:
-        with lock_directory(config.paths.data_dir):  # a renewal must not write the legacy certificate again
-            raft_ca.require_raft_ca(config)
-    except (OSError, Refusal) as error:
-        log.warning("the Raft port still accepts the cluster's CA", extra={"error": str(error)})
-        return False
-    log.info("all masters are upgraded: the Raft port accepts only the Raft CA")
-    return True
-
-
 def member_options(config: Config) -> dict[str, Any]:
     """This master's membership in the group of masters."""
     paths = config.paths
@@ -243,7 +222,6 @@ def member_options(config: Config) -> dict[str, Any]:
         "name": config.node_name,
         "address": config.member_address,
         "tls": raft_ca.tls_files(config),
-        "legacy_tls": raft_ca.legacy_files(config),
         "invitation": invitation,
         "addresses": {name: masters.raft_address(address) for name, address in others.items()},
     }

@@ -5,7 +5,7 @@ claim.
     claim grows --> the volume's size grows too       volume released, policy Delete --> folder removed, then the volume
 
     the chosen node is gone --> the choice is withdrawn, and the scheduler makes another
-    the Node lists the volume, or a pod has run with it --> marked as created, so its folder is never created again
+    the Node lists the volume --> marked as created, so its folder is never created again
     a restore made the cluster forget a folder with the claim's name --> the claim waits; see _forgotten_volumes.py
 
 The node creates the folder when a pod first uses the volume. On request, it moves the folder to the node's recycle bin.
@@ -16,7 +16,7 @@ Source: sig-storage-lib-external-provisioner, `controller/controller.go`.
 
 from dataclasses import replace
 from datetime import datetime
-from typing import Annotated, Any, Final
+from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import (
@@ -24,12 +24,11 @@ from knarr.client.resources import (
     NODES,
     PERSISTENT_VOLUME_CLAIMS,
     PERSISTENT_VOLUMES,
-    PODS,
     STORAGE_CLASSES,
 )
 from knarr.controllers._plans import patch_object, reference_to
 from knarr.controllers.runtime.cached import from_all_rows
-from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.host_settings import host_settings
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -68,13 +67,6 @@ _RECHECK_SECONDS: Final = 60.0
 _HELD_RECHECK_SECONDS: Final = 5.0
 
 
-class Pod(ObjectRow):
-    volumes: Annotated[list[dict[str, Any]] | None, "spec.volumes"]
-    phase: Annotated[str | None, "status.phase"]
-    started: Annotated[str | None, "status.startTime"]
-    node: Annotated[str | None, "spec.nodeName"]
-
-
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Provision, expand, mark or remove local volumes.
 
@@ -102,8 +94,6 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             if plan.writes:
                 plan.writes = [require_claim_unchanged(claim), *(replace(write, group=1) for write in plan.writes)]
         return plan
-    if (pod := views[Pod].get(namespace, name)) is not None:
-        _mark_pod_volumes_created(views, plan, pod)
     if (claim := views[Claim].get(namespace, name)) is not None:
         if _needs_volume(views, claim):
             _provision(views, plan, claim, now)
@@ -157,23 +147,6 @@ def _confirm(plan: Plan, node: Node, volume: Volume | None) -> None:
     """
     if volume is not None and _volume_host_name(volume) in ("", _host_name(node)):
         plan.writes += _forgotten_volumes.confirm(node, volume)
-
-
-def _mark_pod_volumes_created(views: Views, plan: Plan, pod: Pod) -> None:
-    """Mark a started pod's volumes as created, because older agents do not list their volumes.
-
-    Pods on hollow nodes are skipped, because those nodes create no folders.
-    """
-    node = views[Node].get("", pod.node or "")
-    if pod.phase not in ("Running", "Succeeded") or node is None or node.is_hollow:
-        return
-    for each in pod.volumes or ():
-        named = (each.get("persistentVolumeClaim") or {}).get("claimName", "")
-        claim = views[Claim].get(pod.namespace, f"{pod.name}-{each['name']}" if "ephemeral" in each else named)
-        if claim is None or (pod.started or "") < (claim.created or ""):
-            continue  # the pod had an earlier claim of that name
-        if (volume := views[Volume].get("", claim.volume_name or "")) is not None and volume.is_for(claim):
-            _mark_created(plan, volume)
 
 
 def _mark_created(plan: Plan, volume: Volume) -> None:
@@ -397,8 +370,6 @@ CONTROLLER = Controller(
             ),
         ),
         Watch(NAMESPACES, Namespace, (Related(Itself(), pending_claims),)),
-        # "Claim" matches both persistentVolumeClaim and volumeClaimTemplate.
-        Watch(PODS, Pod, (Itself(fields=("status.phase",), containing=("spec.volumes", "Claim")),)),
     ),
     writes=(
         Writes(PERSISTENT_VOLUMES, ("create", "delete", "patch"), fields=("spec.capacity",)),

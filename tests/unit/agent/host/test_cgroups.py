@@ -11,7 +11,6 @@ from knarr.agent.host import slices
 from knarr.agent.host.cgroups import Cgroups, pod_cgroup_path
 from knarr.agent.host.pid_shares import BURST, PidShares, compute_pid_limits
 from knarr.agent.node.qos_cgroups import QosGroups
-from knarr.agent.pods.podspec import NodeFacts, cgroup
 from knarr.agent.runtime import Limits
 from knarr.kits.tasks import Latch
 
@@ -125,26 +124,6 @@ def test_the_pods_of_an_agent_are_found_by_their_cgroups(tmp_path, driver, hiera
         (tmp_path / hierarchy / pod_cgroup_path("id", qos, uid, driver)[1:] / "pod-container").mkdir(parents=True)
         (tmp_path / hierarchy / pod_cgroup_path("other", qos, "d-1", driver)[1:]).mkdir(parents=True)
     assert cgroups.pod_uids("id", driver) == set(pods)
-
-
-async def test_pods_of_an_earlier_release_keep_their_slices(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    weights: dict[str, int] = {}
-    monkeypatch.setattr(slices, "start", lambda unit, limits, _: weights.update({unit: limits.cpu_shares}))
-    paths = {
-        ("a-1", "Burstable"): "/knarrid.slice/knarrid-burstable.slice/knarrid-burstable-poda_1.slice",
-        ("b-1", "Guaranteed"): "/knarrid.slice/knarrid-podb_1.slice",
-        ("c-1", "Guaranteed"): "/knarrid.slice/knarrid-kubepods.slice/knarrid-kubepods-podc_1.slice",
-    }
-    for path in paths.values():
-        (tmp_path / path[1:]).mkdir(parents=True)
-    spec = {"containers": [{"name": "c", "resources": {"requests": {"cpu": "500m"}}}]}
-    pods = [{"metadata": {"uid": uid}, "spec": spec, "status": {"qosClass": qos}} for uid, qos in paths]
-    legacy = version_2(tmp_path).legacy_slices("id")
-    facts = NodeFacts("id", "n", (), 1, tmp_path, tmp_path, cgroup_driver="systemd", legacy_slices=legacy)
-    assert [cgroup(pod, facts) for pod in pods] == list(paths.values())
-    total = {"cpu": 4000, "memory": 1 << 30, "pid": 900}
-    await QosGroups(version_2(tmp_path), "id", "systemd", lambda: total, lambda: pods, Latch(), legacy).sync()
-    assert weights["knarrid-burstable.slice"] == weights["knarrid-kubepods.slice"] == 512
 
 
 def test_with_the_systemd_driver_systemd_manages_the_groups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -180,7 +180,7 @@ async def test_an_orphan_loses_its_files_only_after_its_sandbox_and_its_csi_volu
     published = ["orphan"]
     monkeypatch.setattr(orphans, "teardown", steps.of("files"))
     node = Fake(shutting_down=True, health=TaskHealth())
-    facts = Fake(instance="i", pods_dir=tmp_path, real=True, cgroup_driver="cgroupfs", legacy_slices={"orphan": "old"})
+    facts = Fake(instance="i", pods_dir=tmp_path, real=True, cgroup_driver="cgroupfs")
     remover = orphans.OrphanRemover(
         runtime=runtime,
         logs=Fake(finish_pod=steps.awaited("logs"), remove_pod=steps.awaited("log files")),
@@ -211,7 +211,7 @@ async def test_an_orphan_loses_its_files_only_after_its_sandbox_and_its_csi_volu
         "release",
         "log files",
         "files",
-        *["cgroup"] * 4,
+        *["cgroup"] * 3,
     ]
 
 
@@ -229,7 +229,7 @@ async def test_a_sweep_removes_only_the_cgroups_of_unknown_pods_and_goes_on_afte
         logs=None,
         csi=None,
         cgroups=Fake(pod_uids=lambda *_: ["known", "stuck", "deleted"], remove=remove),
-        facts=lambda: Fake(instance="i", cgroup_driver="cgroupfs", legacy_slices={}),
+        facts=lambda: Fake(instance="i", cgroup_driver="cgroupfs"),
         node=node,
         table={"known"},
         tasks=None,

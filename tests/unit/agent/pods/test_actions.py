@@ -42,7 +42,7 @@ async def test_a_pod_is_prepared_started_and_removed_without_a_trace(node):
     assert dict(spec.env) == {"GPU": "0"}
     assert [mount.container_path for mount in spec.mounts] == ["/etc/hosts", "/dev/termination-log"]
     assert f"{node.pod_status()['podIP']}\tp\n" in (node.root / "pods/p/etc-hosts").read_text()
-    assert (node.root / "logs/ns_p_p/c0").is_dir() and not (node.root / "pods/p/sidecar-limits").exists()
+    assert (node.root / "logs/ns_p_p/c0").is_dir()
     needed = shared.devices.prepare_pod, shared.devices.add_health, shared.secure_pod, shared.logs.expect
     assert all(each.called for each in (*needed, shared.logs.observe, shared.objects.use, shared.objects.synced))
     assert node.pools.containers.held("ns", "p") == 1 and node.metrics.POD_START.observe.call_count == 1
@@ -259,7 +259,7 @@ async def test_a_container_starts_only_in_its_pods_user_namespace(node, is_assig
 @simulated
 async def test_a_label_that_the_node_ignores_is_reported(node):
     await node.run({"securityContext": {"seLinuxOptions": {"level": "s0"}}}, initContainers=[{"name": "i"}])
-    assert len(node.messages("SELinuxDisabled")) == 1 and (node.root / "pods/p/sidecar-limits").exists()
+    assert len(node.messages("SELinuxDisabled")) == 1
 
 
 @simulated

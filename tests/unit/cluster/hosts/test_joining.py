@@ -17,7 +17,7 @@ from knarr.cluster.api import group_record, masters
 from knarr.cluster.api.group_record import GroupRecord
 from knarr.cluster.config import load
 from knarr.cluster.hosts import join, join_request, rejoin
-from knarr.cluster.pki import credentials, keyring, kubeconfig, raft_ca, rotation_state
+from knarr.cluster.pki import credentials, keyring, kubeconfig, rotation_state
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import key_hash
 
@@ -109,15 +109,13 @@ def test_a_given_address_and_port_are_kept(cluster):
     assert (config.node_ip, config.node_ip_detected, config.port) == (NODE_IP, False, 7443)
 
 
-@pytest.mark.parametrize("has_raft_ca", [False, True])
-def test_a_master_gets_the_keys_and_an_invitation(cluster, monkeypatch, has_raft_ca):
+def test_a_master_gets_the_keys_and_an_invitation(cluster, monkeypatch):
     restored = []
     monkeypatch.setattr(join_request.encryption, "restore_keys", lambda _config, keys: restored.append(keys))
-    cluster.extra = {"raftCARequired": has_raft_ca, "encryptionKeys": "secret"}
+    cluster.extra = {"encryptionKeys": "secret"}
     config = cluster.join(as_master=True, tls_san=("api.example",))
     assert config.master and config.paths.invitation.read_bytes() == b"welcome" and restored == [b"secret"]
     assert (config.paths.pki / "ca.key").read_bytes() == master_files()["ca.key"]
-    assert raft_ca.is_migrating(config) != has_raft_ca
     assert (cluster.requests[0]["member"], cluster.requests[0]["replaces"]) == (f"{OWN_IP}:6444", False)
 
 

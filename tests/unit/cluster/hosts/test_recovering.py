@@ -11,7 +11,6 @@ from knarr.cluster.api import group_record
 from knarr.cluster.api.group_record import GroupRecord
 from knarr.cluster.config import load
 from knarr.cluster.hosts import recovery
-from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import failures
 
@@ -308,7 +307,7 @@ def test_a_cluster_moves_to_etcd_and_back(store, tmp_path, said):
         2,
     )
     assert list(config.paths.store.iterdir()) == [config.paths.external] and (tmp_path / "store.old" / SEGMENT).exists()
-    assert raft_ca.is_migrating(config) and "each with its revision" in said[0] and "store.old" in said[1]
+    assert "each with its revision" in said[0] and "store.old" in said[1]
 
     store_copy.copy(ETCD["store"], config.data_dir, {}, said)
     assert not load(config.data_dir).store and group_record.read(config).group.succeeds(on_etcd)

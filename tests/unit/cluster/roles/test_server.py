@@ -14,7 +14,6 @@ import pytest
 from knarr.apiserver.membership import PORT_ANNOTATION
 from knarr.cluster.api import masters
 from knarr.cluster.config import load
-from knarr.cluster.pki import raft_ca
 from knarr.cluster.pki.host_certificates import master_certificate_specs
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import api_address, ipv6_listener, master_node, metrics, server, service_range
@@ -149,20 +148,6 @@ def test_renewed_certificates_are_loaded_until_that_works(parts, tmp_path):
     parts.server.reload_certificates.side_effect = [ValueError("the key is being written"), None]
     calls = parts.serve(config, idle, lambda: os.utime(config.paths.pki / "apiserver.crt", (0, 0)), idle, idle)
     assert calls.count("server.reload_certificates") == 2
-
-
-def test_the_raft_ca_is_required_once_all_masters_know_it(parts, tmp_path):
-    config = new_master(tmp_path)
-    marker = config.paths.pki / raft_ca.REQUIRED
-    marker.unlink()
-    parts.level = 4
-
-    def upgrade():
-        assert not marker.exists()
-        parts.level = 5
-
-    parts.serve(config, idle, upgrade, marker.unlink, idle)
-    assert not marker.exists()
 
 
 @pytest.mark.parametrize(("seconds", "is_regular"), [(1, False), (61, True)])

@@ -340,20 +340,6 @@ def test_a_volume_is_marked_for_good_once_its_own_node_lists_it(lister: str, is_
 
 
 @pytest.mark.parametrize(
-    ("phase", "started", "is_marked"), [("Running", 2999, True), ("Pending", 2999, False), ("Succeeded", 1960, False)]
-)
-def test_a_volume_is_marked_once_a_pod_has_run_with_it(phase: str, started: int, is_marked: bool) -> None:
-    w = world()
-    claim(w, "c", **CHOSEN)
-    w.settle()
-    spec = {"nodeName": "n1", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]}
-    status = {"phase": phase, "startTime": f"{started}-01-01T00:00:00Z"}
-    w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": spec, "status": status})
-    w.settle()
-    assert (local_path.CREATED in w.of(PERSISTENT_VOLUMES)[0]["metadata"]["annotations"]) is is_marked
-
-
-@pytest.mark.parametrize(
     ("resource", "finalizer"),
     [
         (PERSISTENT_VOLUME_CLAIMS, pvc_protection.FINALIZER),
