@@ -119,7 +119,7 @@ async def test_every_argument_of_every_method_is_checked(knarr_cluster):
         for name, method in inspect.getmembers(client, callable):
             for argument, declared in () if name.startswith("_") else inspect.signature(method).parameters.items():
                 with pytest.raises(InputError, match=f"^{argument} must"):
-                    await method(**{argument: "false" if declared.annotation == "bool" else object()})
+                    await method(**{argument: "false" if declared.annotation is bool else object()})
 
 
 async def test_the_http_client_does_not_widen_a_request(knarr_cluster, client):

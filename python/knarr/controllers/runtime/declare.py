@@ -167,8 +167,9 @@ class _InheritableTuple(type):
     """A metaclass for named tuples that inherit their base's fields. A subclass of a NamedTuple cannot add fields."""
 
     def __new__(cls, name: str, bases: tuple[Any, ...], body: dict[str, Any], **options: Any) -> _InheritableTuple:
-        annotate = annotationlib.get_annotate_from_class_namespace(body)
-        own = annotationlib.call_annotate_function(annotate, annotationlib.Format.FORWARDREF) if annotate else ()
+        own = body.get("__annotations__", ())  # A user's module may turn deferred annotations off.
+        if annotate := annotationlib.get_annotate_from_class_namespace(body):
+            own = annotationlib.call_annotate_function(annotate, annotationlib.Format.FORWARDREF)
         fields = [*(field for base in bases for field in base._fields), *own]
         return super().__new__(cls, name, (namedtuple(name, fields), *bases), body | {"__slots__": ()}, **options)
 
