@@ -13,7 +13,7 @@ def status_document(config):
 
 def status_text(config):
     survey = Survey(config)
-    return format_status(host_status.describe(survey), judge(survey, Scope.STATUS))
+    return format_status(survey, host_status.describe(survey), judge(survey, Scope.STATUS))
 
 
 def status_error(config):

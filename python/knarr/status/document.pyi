@@ -1,9 +1,9 @@
-"""The document of `knarr status -o json`, as types. Its keys are public.
+"""What `knarr status` reads, as types. The keys of `Status` are public: `host_status.to_json` prints them.
 
 Only type checkers read this file: import it under TYPE_CHECKING.
 """
 
-from typing import Any, NotRequired, TypedDict
+from typing import NotRequired, TypedDict
 
 from knarr.cluster.api.documents import AuditBackend, EtcdMember, LoginProvider, Member, Members
 from knarr.cluster.documents import EncryptionStatus
@@ -125,13 +125,12 @@ class VolumeBackup(TypedDict):
     hint: str
 
 class VolumeBackups(TypedDict, total=False):
-    """The state of the volumes' backups; empty without local volumes. If they cannot be read, it has only `problem`."""
+    """The state of the volumes' backups; empty without local volumes."""
 
     masters: list[str]
     stalled: str
     counts: dict[str, int]  # by verdict
     volumes: list[VolumeBackup]
-    problem: Problem | None
 
 class ForgottenVolume(TypedDict):
     name: str
@@ -166,12 +165,7 @@ class PodRangeShortage(TypedDict):
     taken: int
     capacity: int
 
-class OptionalKeys(TypedDict, total=False):
-    """The keys of Status that it has only if there is something to report."""
-
-    why: str
-    rejected: bool
-    cause: Problem
+class KeyRotation(TypedDict, total=False):
     keyRotation: str
 
 class HistoryGap(TypedDict):
@@ -199,13 +193,9 @@ class Status(TypedDict):
     role: str
     kubeconfig: str | None
     ready: bool
-    why: NotRequired[str]
-    rejected: NotRequired[bool]
-    cause: NotRequired[Problem]
     roles: dict[str, Role]
     counts: Counts
     certificates: dict[str, str]
-    expiring: list[Expiring]
     keyRotation: NotRequired[str]
     members: list[Member]
     masters: list[Master]
@@ -219,17 +209,9 @@ class Status(TypedDict):
     parts: Parts
     manifests: Manifests
     ingress: IngressStatus
-    deletedClaims: list[DeletedClaim]
-    volumesDisk: Problem
     backups: Backups | None
     volumeBackups: VolumeBackups
     forgottenVolumes: list[ForgottenVolume]
     virtualAddresses: list[VirtualAddress]
     podRangeShortage: PodRangeShortage | None
     ipv6: Ipv6 | None
-
-class Verdict(TypedDict):
-    faults: list[dict[str, Any]]  # as the findings of `knarr why -o json`
-    unchecked: list[str]
-
-class StatusWithVerdict(Status, Verdict): ...

@@ -92,7 +92,8 @@ def _describe_due(expiries: Sequence[Expiry]) -> list[Expiring]:
 
 
 def lines(due: Sequence[Expiring]) -> list[str]:
-    shown = [f"{each['message']}; {each['hint']}" for each in due[:SHOWN_MAX]]
+    earliest = sorted(due, key=lambda each: each["expires"])[:SHOWN_MAX]
+    shown = [f"{each['message']}; {each['hint']}" for each in earliest]
     more = [f"{len(due) - SHOWN_MAX} more expire soon; see `knarr status -o json`"] if due[SHOWN_MAX:] else []
     return [f"warning     {text}" for text in (*shown, *more)]
 

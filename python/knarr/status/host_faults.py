@@ -43,7 +43,6 @@ _BASIC: Final = (
 )
 START_FAILED: Final = FaultType("StartFailed", explained_by=_BASIC)
 _NO_START: Final = (*_BASIC, "StartFailed")
-ROOT_CAUSES: Final = (*_NO_START, "HostCertificateNotRenewed", "DiskFull", "DiskOutOfInodes")
 CERTIFICATE_REJECTED: Final = FaultType("HostCertificateRejected", explained_by=_NO_START)
 NOT_RUNNING: Final = FaultType("NotRunning", explained_by=("AddressLost", "StartFailed", "HostCertificateRejected"))
 STOPPING: Final = FaultType("HostStopping", "progressing")

@@ -1,10 +1,9 @@
 """The document of `knarr status -o json`, and the command's error."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from knarr.checks.volumes import absent_disk_findings
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import rotation_state
@@ -18,12 +17,11 @@ from knarr.kits.objects import condition
 from knarr.kits.system.presence import glob
 from knarr.kits.text.timestamps import format_time
 from knarr.kits.text.wording import format_names
-from knarr.status import host_faults
 from knarr.status.survey import Survey
 from knarr.volumes.conventions.verdicts import NODE_MISSING, NODE_NOT_READY
 
 if TYPE_CHECKING:
-    from knarr.status.document import Node, OptionalKeys, Problem, Status, StatusWithVerdict
+    from knarr.status.document import KeyRotation, Node, Status
 
 _STRANDED: Final = (NODE_MISSING.code, NODE_NOT_READY.code)
 _PRESSURES: Final = ("DiskPressure", "MemoryPressure", "PIDPressure")
@@ -43,11 +41,9 @@ def describe(survey: Survey) -> Status:
         "role": config.role,
         "kubeconfig": config.admin_kubeconfig if config.master else None,
         "ready": survey.is_ready,
-        **_describe_failure(survey.why_not_ready),
         "roles": survey.roles,
         "counts": survey.counts,
         "certificates": _expiry_dates(config),
-        "expiring": sorted([*survey.host_expiries, *survey.cluster_expiries], key=lambda each: each["expires"]),
         **_describe_rotation(config),
         "members": members,
         "masters": survey.masters,
@@ -61,8 +57,6 @@ def describe(survey: Survey) -> Status:
         "parts": survey.parts,
         "manifests": survey.manifests,
         "ingress": survey.ingress,
-        "deletedClaims": survey.deleted_claims,
-        "volumesDisk": _volumes_disk(config),
         "backups": survey.backups,
         "volumeBackups": survey.volume_backups,
         "forgottenVolumes": survey.forgotten_volumes,
@@ -72,13 +66,21 @@ def describe(survey: Survey) -> Status:
     }
 
 
-def with_verdict(report: Status, verdict: Diagnosis) -> StatusWithVerdict:
-    faults = [each.to_dict() for each in verdict.findings]
-    document: StatusWithVerdict = {**report, "faults": faults, "unchecked": list(verdict.unchecked)}
-    for each in verdict.findings:
-        if each.reason in host_faults.ROOT_CAUSES and each.severity == "error":
-            document.setdefault("cause", {"message": each.message, "hint": each.hint})
-    return document
+def to_json(report: Status, verdict: Diagnosis) -> dict[str, Any]:
+    """The output of `-o json`. The parts' `problem` keys are left out, because `faults` has each of them."""
+    return {
+        **report,
+        "masters": [_without_problem(each) for each in report["masters"]],
+        "history": _without_problem(report["history"]),
+        "backups": _without_problem(report["backups"]),
+        "ipv6": _without_problem(report["ipv6"]),
+        "faults": [each.to_dict() for each in verdict.findings],
+        "unchecked": list(verdict.unchecked),
+    }
+
+
+def _without_problem(part: Mapping[str, object] | None) -> dict[str, object] | None:
+    return None if part is None else {key: value for key, value in part.items() if key != "problem"}
 
 
 def problem(verdict: Diagnosis) -> Refusal | None:
@@ -136,22 +138,6 @@ def _why_not_ready(survey: Survey) -> str:
     return admin_client.why_not_ready(condition(survey.node, "Ready")) if survey.node else admin_client.NO_NODE
 
 
-def _describe_failure(why: str) -> OptionalKeys:
-    keys: OptionalKeys = {}
-    if why:
-        keys["why"] = why
-    if why == admin_client.CERTIFICATE_REJECTED:
-        keys["rejected"] = True
-    return keys
-
-
-def _volumes_disk(config: Config) -> Problem:
-    """The message and the hint if the disk of `volumes-dir` is absent."""
-    for each in absent_disk_findings(config):
-        return {"message": each.message, "hint": each.hint}
-    return {}
-
-
 def _expiry_dates(config: Config) -> dict[str, str]:
     """The expiry dates of the readable certificates, the earliest first."""
     dates = {}
@@ -161,7 +147,7 @@ def _expiry_dates(config: Config) -> dict[str, str]:
     return dict(sorted(dates.items(), key=lambda item: item[1]))
 
 
-def _describe_rotation(config: Config) -> OptionalKeys:
+def _describe_rotation(config: Config) -> KeyRotation:
     try:
         rotation = rotation_state.read_local(config.paths.pki)
     except OSError:  # the check of the certificates reports it

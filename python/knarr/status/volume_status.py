@@ -11,7 +11,6 @@ from knarr.client.resources import CONFIG_MAPS
 from knarr.cluster.api import admin_client
 from knarr.cluster.api.admin_client import SECONDS_MAX
 from knarr.cluster.config import Config
-from knarr.cluster.refusal import Refusal
 from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.wording import command
@@ -51,9 +50,6 @@ def status(config: Config, masters: Sequence[Master], survey: VolumeSurvey) -> V
     working = {config.node_name, *(each["name"] for each in masters if not each["problem"])}
     stall = _why_backups_have_stopped(owners, masters) if working.isdisjoint(owners) else ""
     counts = Counter(each.verdict for each in states)
-    failure = _describe_fault(states, owners, stall, now)
-    if failure is None and _expects_backups(config, states) and _have_all_owners_left(owners, masters):
-        failure = _stopped_error(owners)
     gone = {each.host for each in states if each.host} - set(map(host_name, survey.nodes))
     listed = sorted(states, key=lambda each: each.host not in gone)[:LISTED_MAX]
     return {
@@ -61,7 +57,6 @@ def status(config: Config, masters: Sequence[Master], survey: VolumeSurvey) -> V
         "stalled": stall,
         "counts": {verdict: counts[verdict] for verdict in WORST_FIRST},
         "volumes": [_describe_volume(each, each.host in gone, now) for each in listed],
-        "problem": None if failure is None else {"message": failure.message, "hint": failure.hint},
     }
 
 
@@ -73,8 +68,9 @@ def stopped_backups(config: Config, survey: VolumeSurvey) -> list[Finding]:
     listed = admin_client.call(config, "GET", MASTERS_PATH, seconds=SECONDS_MAX).get("masters") if owners else None
     if not _have_all_owners_left(owners, listed or ()):
         return []
-    error = _stopped_error(owners)
-    return [BACKUPS_STOPPED.finding(host_ref(owners[0]), error.message, error.hint)]
+    message = f"no backups of volumes are made, because {owners[0]} has left the cluster"
+    hint = f"{_takeover_hint(owners[0])}. To keep the earlier backups, PLACE is their disk or bucket"
+    return [BACKUPS_STOPPED.finding(host_ref(owners[0]), message, hint)]
 
 
 def _states(survey: VolumeSurvey, now: float) -> list[VolumeBackupState]:
@@ -88,11 +84,6 @@ def _expects_backups(config: Config, states: Sequence[VolumeBackupState]) -> boo
     its schedule is `none`.
     """
     return config.volume_backup_schedule_cron != NEVER and any(each.due for each in states)
-
-
-def _stopped_error(owners: Sequence[str]) -> Refusal:
-    message = f"no backups of volumes are made, because {owners[0]} has left the cluster"
-    return Refusal(message, f"{_takeover_hint(owners[0])}. To keep the earlier backups, PLACE is their disk or bucket")
 
 
 def _takeover_hint(lost: str) -> str:
@@ -118,24 +109,6 @@ def _why_backups_have_stopped(owners: Sequence[str], masters: Sequence[Master]) 
     if _have_all_owners_left(owners, masters):
         return f"no backups are made, because {owners[0]} has left the cluster; {_takeover_hint(owners[0])}"
     return f"no master that backs up volumes works; start {' or '.join(owners)}, or {_TURN_ON}"
-
-
-def _describe_fault(
-    states: Sequence[VolumeBackupState], owners: Sequence[str], stall: str, now: float
-) -> Refusal | None:
-    """Describe the fault of the first volume in `states`, which is the most urgent volume."""
-    first = states[0]
-    if not first.is_faulty:
-        return None
-    claim = f"{first.namespace}/{first.claim}"
-    others = sum(each.is_faulty for each in states) - 1
-    rest = f" ({others:,} more {'is' if others == 1 else 'are'} failing or overdue)" if others else ""
-    if first.verdict == "failing":
-        cure = stall or first.result.hint or "correct that"
-        hint = f"{cure}; then run `knarr volume backup {claim}`"
-        return Refusal(f"the last backup of the claim {claim} failed: {first.result.error}{rest}", hint)
-    hint = stall or f"see `knarr volume list`, and logs/controllers.log in the data directory of {' or '.join(owners)}"
-    return Refusal(f"the backup of the claim {claim} is {duration(now - first.due)} late{rest}", hint)
 
 
 def _describe_volume(state: VolumeBackupState, is_stranded: bool, now: float) -> VolumeBackup:

@@ -26,6 +26,7 @@ PAGES = (
     "docs/guides/test-clusters.md",
     "docs/guides/operators.md",
     "docs/guides/undo.md",
+    "docs/guides/plan.md",
     "docs/guides/scheduler-library.md",
     "README.md",
 )
@@ -70,6 +71,9 @@ def test_an_example_runs(code: str, knarr_cluster: Cluster, tmp_path: Path, monk
         )
         assert packing is not None and code.count("\n") <= 30
         (tmp_path / "packing.yaml").write_text(packing[1])
+    if "prod.conf" in code:
+        (tmp_path / "prod.conf").symlink_to(knarr_cluster.kubeconfig)
+        knarr_cluster.client.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}})
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("KUBECONFIG", str(knarr_cluster.kubeconfig))
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web-0"}, "spec": {"containers": [CONTAINER]}}

@@ -22,8 +22,8 @@ from knarr.status import host_status, master_status, roles, survey
 from tests.support.memory_api import api_error, condition
 
 SHUTDOWN = api_error(503, "[-]shutdown failed")
-KEYS = """version dataDir server node role kubeconfig ready roles counts certificates expiring members masters cluster
-store audit encryption history security login parts manifests ingress deletedClaims volumesDisk backups volumeBackups
+KEYS = """version dataDir server node role kubeconfig ready roles counts certificates members masters cluster
+store audit encryption history security login parts manifests ingress backups volumeBackups
 forgottenVolumes virtualAddresses podRangeShortage ipv6 faults unchecked"""
 
 

@@ -30,7 +30,7 @@ from knarr.network.virtual.record import ANNOTATION, API_PREFIX, Record
 from knarr.status import address_status, host_faults, master_status
 from knarr.volumes.disk.local_volumes import LocalVolumes
 
-from tests.support.status import first_finding, status_document, status_error
+from tests.support.status import first_finding, status_error, status_text
 
 DAY = datetime.timedelta(days=1)
 
@@ -205,12 +205,12 @@ def test_status_and_check_name_a_volumes_disk_that_is_not_mounted(master: Config
     config = dataclasses.replace(master, volumes_dir=str(disk))
     LocalVolumes(config.paths.data_dir, disk).scan()
     check = checks.select_checks(config, starting=True)["volumes"]
-    assert [each.status for each in check(config, Host())] == ["ok"] and not status_document(config)["volumesDisk"]
+    assert [each.status for each in check(config, Host())] == ["ok"] and "not mounted" not in status_text(config)
     disk.rename(tmp_path / "unmounted")
     disk.mkdir()
     (result,) = check(config, Host())
     assert result.status == "error" and not result.fatal and "is not mounted" in result.message
-    assert status_document(config)["volumesDisk"] == {"message": result.message, "hint": result.fix}
+    assert f"warning     {result.message}" in status_text(config)
 
 
 def test_the_administrators_kubeconfig_does_not_depend_on_the_virtual_address(master: Config) -> None:

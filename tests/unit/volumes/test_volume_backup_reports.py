@@ -11,7 +11,6 @@ from knarr.apiserver import volume_metrics
 from knarr.client.wire import finish
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
-from knarr.cluster.refusal import Refusal
 from knarr.kits.text.timestamps import format_time
 from knarr.status import backup_risks, volume_status, volume_survey
 from knarr.volumes.conventions.backups import DUE_ANNOTATION, EXCLUDED, PROVISIONED_BY, RESULT_ANNOTATION, BackupResult
@@ -76,15 +75,13 @@ def status(client, monkeypatch):
         survey = volume_survey.VolumeSurvey(config)
         survey.volumes = [each for each in survey.volumes if each["metadata"]["name"][3:] not in without]
         found = json.loads(json.dumps(volume_status.status(config, masters, survey)))
-        return [line[12:] for line in volume_status.lines(found)], Refusal(**found["problem"]) if found.get(
-            "problem"
-        ) else None
+        return [line[12:] for line in volume_status.lines(found)]
 
     return read
 
 
-def test_status_lists_the_worst_volumes_first_and_fails(status, monkeypatch):
-    lines, problem = status(replace(MASTER, volume_backup_dir="/backups"))
+def test_status_lists_the_worst_volumes_first(status, monkeypatch):
+    lines = status(replace(MASTER, volume_backup_dir="/backups"))
     assert lines == [
         "5 local (1 FAILING, 1 OVERDUE, 1 without a backup, 1 backed up, 1 excluded)",
         "failing/data: backed up 20d ago (pods frozen); FAILING: the disk is full\x1b[2J",
@@ -93,10 +90,8 @@ def test_status_lists_the_worst_volumes_first_and_fails(status, monkeypatch):
         "good/data: backed up 20d ago (pods frozen)",
         "excluded/data: no backup; excluded",
     ]
-    assert problem.message.startswith("the last backup of the claim failing/data failed: the disk is full\x1b[2J (1 ")
-    assert problem.hint == "free some space; then run `knarr volume backup failing/data`"
     monkeypatch.setattr(volume_status, "SHOWN_MAX", 2)
-    assert status()[0][1:4] == [*lines[1:3], "and 3 more: see `knarr volume list`"]
+    assert status()[1:4] == [*lines[1:3], "and 3 more: see `knarr volume list`"]
 
 
 def test_status_names_a_volume_whose_node_has_left(client, status):
@@ -108,21 +103,20 @@ def test_status_names_a_volume_whose_node_has_left(client, status):
     try:
         client.wait("pvc/data", "jsonpath={.status.phase}=Bound", namespace="stranded", timeout=120)
         client.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n", "labels": {hostname: "lost"}}})
-        assert "stranded/data: backed up 20d ago (pods frozen)" in status()[0]
+        assert "stranded/data: backed up 20d ago (pods frozen)" in status()
         client.delete("node/n")
-        lines, problem = status()
+        lines = status()
         assert lines[1] == "stranded/data: backed up 20d ago (pods frozen); its node lost has LEFT: see `knarr why -A`"
-        assert "failing/data" in problem.message
     finally:
         client.delete("pvc/data", namespace="stranded")
         client.delete("pv/pv-stranded")
         client.wait("pv/pv-stranded", "delete", timeout=120)
 
 
-def test_status_does_not_fail_while_backups_are_off(status):
-    lines, problem = status(without=("failing", "overdue"))
-    assert problem is None and "set `volume-backup-dir`" in lines[-1]
-    assert status(without=VOLUMES.keys() - {"foreign"}) == ([], None)
+def test_status_says_that_backups_are_off(status):
+    lines = status(without=("failing", "overdue"))
+    assert "set `volume-backup-dir`" in lines[-1]
+    assert status(without=VOLUMES.keys() - {"foreign"}) == []
 
 
 @pytest.mark.parametrize(
@@ -152,31 +146,32 @@ def test_a_volume_that_the_schedule_has_missed_is_a_fault(
     assert found == ([("VolumeBackupNotScheduled", "shop")] if is_fault else [])
 
 
-def test_an_overdue_backup_names_the_masters_that_should_make_it(client, status):
+def test_status_names_the_masters_that_should_make_backups(client, status):
     targets = item("v1", "ConfigMap", "knarr-volume-backups", data={"b": "{}", "c": "{}"})
     client.create(targets, namespace="kube-system")
     try:
         down = {"name": "b", "problem": "refused"}
-        _, problem = status(masters=[down], without=["failing"])
-        assert problem.message == "the backup of the claim overdue/data is 10d late" and "start b or c" in problem.hint
-        _, problem = status(masters=[down, {"name": "c", "problem": ""}], without=["failing"])
-        assert "controllers.log" in problem.hint
-        _, problem = status(masters=[{"name": "d", "problem": ""}], without=["failing"])
-        assert "has left the cluster" in problem.hint and "start" not in problem.hint.split()
+        assert "start b or c" in status(masters=[down])[-1]
+        assert status(masters=[down, {"name": "c", "problem": ""}])[-1] == "excluded/data: no backup; excluded"
+        assert "has left the cluster" in status(masters=[{"name": "d", "problem": ""}])[-1]
     finally:
         client.delete(targets, namespace="kube-system")
 
 
-def test_status_fails_as_soon_as_the_master_that_backs_up_is_removed(status, monkeypatch):
+def test_status_fails_as_soon_as_the_master_that_backs_up_is_removed(client, monkeypatch):
     monkeypatch.setattr(volume_status, "_masters_that_back_up", lambda _: ["b"])
-    faulty = ["failing", "overdue"]
-    remaining = [{"name": "a", "problem": ""}]
-    _, problem = status(masters=remaining, without=faulty)
-    assert "b has left the cluster" in problem.message and "volume-backup-dir" in problem.hint
-    assert status(masters=[*remaining, {"name": "b", "problem": ""}], without=faulty)[1] is None
-    assert status(masters=remaining, without=[*faulty, "good"])[1] is None  # No backup is scheduled.
+
+    def faults(masters, volumes, config=MASTER):
+        monkeypatch.setattr(admin_client, "call", lambda *_, **__: {"masters": [{"name": name} for name in masters]})
+        survey = SimpleNamespace(volumes=[client.get(f"pv/pv-{name}") for name in volumes])
+        return volume_status.stopped_backups(config, survey)
+
+    [fault] = faults(["a"], ["good"])
+    assert "b has left the cluster" in fault.message and "volume-backup-dir" in fault.hint
+    assert faults(["a", "b"], ["good"]) == []
+    assert faults(["a"], ["none", "excluded"]) == []  # No backup is scheduled.
     restored_copy = replace(MASTER, volume_backup_schedule_cron="none")
-    assert status(restored_copy, remaining, without=faulty)[1] is None
+    assert faults(["a"], ["good"], restored_copy) == []
 
 
 @pytest.mark.parametrize(

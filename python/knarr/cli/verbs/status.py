@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from knarr.checks.volumes import absent_disk_findings
 from knarr.cli import options
 from knarr.cli.client_setup import use_utf8_output
 from knarr.cli.colors import highlight
@@ -68,16 +69,16 @@ def command(data_dir: str | None, output: str | None, whole: bool) -> None:
         use_utf8_output()
         echo(str(verdict), painter=highlight)
     elif output == "json":
-        print_data(json.dumps(host_status.with_verdict(report, verdict), indent=1))
+        print_data(json.dumps(host_status.to_json(report, verdict), indent=1))
     else:
-        echo(format_status(report, verdict), painter=highlight)
+        echo(format_status(survey, report, verdict), painter=highlight)
     if whole:
         sys.exit(0 if verdict.status in ("healthy", "progressing") else 1)
     if error := host_status.problem(verdict):
         raise error
 
 
-def format_status(report: Status, verdict: Diagnosis) -> str:
+def format_status(survey: Survey, report: Status, verdict: Diagnosis) -> str:
     node = report["node"]
     lines = [f"{'ROLE':<12} {'PID':>8} {'MEMORY':>9} {'RESTARTS':>8}"]
     for name, role in report["roles"].items():
@@ -86,7 +87,7 @@ def format_status(report: Status, verdict: Diagnosis) -> str:
     lines += [
         "",
         f"server      {report['server']} ({'ready' if report['ready'] else 'not ready'})",
-        *([f"why         {report['why']}"] if "why" in report else []),
+        *([f"why         {survey.why_not_ready}"] if survey.why_not_ready else []),
         *master_lines(report),
         *two_masters_lines(report),
         *(_unready_master_line(each) for each in report["masters"] if each["problem"]),
@@ -108,14 +109,14 @@ def format_status(report: Status, verdict: Diagnosis) -> str:
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
         *forgotten_volumes.lines(report["forgottenVolumes"]),
         *parts_status.lines(report["parts"]),
-        *([f"warning     {report['volumesDisk']['message']}"] if report["volumesDisk"] else []),
-        *claim_status.lines(report["deletedClaims"]),
+        *(f"warning     {each.message}" for each in absent_disk_findings(survey.config)),
+        *claim_status.lines(survey.deleted_claims),
         *counts.lines(report["counts"], report["role"]),
         *pod_range_lines(report),
         *ipv6_status.lines(report["ipv6"]),
         *([f"kubeconfig  {report['kubeconfig']}"] if report["kubeconfig"] else []),
         *(f"certificate {name} expires {ends[:10]}" for ends, name in first_expiry(report)),
-        *expiry_status.lines(report["expiring"]),
+        *expiry_status.lines([*survey.host_expiries, *survey.cluster_expiries]),
         *rotation_lines(report.get("keyRotation") or RETIRED),
         *version_lines(report),
         *upgrade_status.lines(report["cluster"].get("upgrade")),
