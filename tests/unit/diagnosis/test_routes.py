@@ -18,7 +18,7 @@ TLS = [{"hosts": ["web.test"], "secretName": "web"}]
 
 
 async def findings(item, *events, others=()):
-    """events: reason and message. others: the objects that may be read; MISSING ones are given by their kinds."""
+    """events: reason and detail. others: the objects that may be read; MISSING ones are given by their kinds."""
 
     async def get(resource, *_, **__):
         if resource.kind in others:
@@ -31,7 +31,8 @@ async def findings(item, *events, others=()):
         return Verdict("its pod is not available", [inquiry.cause("error", "CrashLoop", "it crashes", ref_of(each))])
 
     reader = Mock(Reader, get=get, scope=None)
-    reader.events = AsyncMock(side_effect=lambda each: [Event(0, True, *one, "") for one in events if each is item])
+    reported = [Event(0, True, reason, "", "", detail=detail) for reason, detail in events]
+    reader.events = AsyncMock(side_effect=lambda each: reported if each is item else [])
     item["metadata"]["creationTimestamp"] = CREATED
     verdict = await Inquiry(reader, Mock(), 2e9, examine, may_connect=False).check(item)
     return {cause.reason: cause.finding() for cause in verdict.causes}
@@ -65,7 +66,7 @@ async def test_a_failed_order_is_named_with_and_without_an_old_certificate():
 
 
 async def test_an_event_gives_only_evidence():
-    (finding,) = (await findings(served(), ("HostConflict", "forged; hint: forged"))).values()
+    (finding,) = (await findings(served(), ("HostConflict", "forged"))).values()
     assert finding.evidence == ("forged",) and "forged" not in finding.message + finding.hint
 
 
