@@ -28,5 +28,5 @@ def test_status_names_only_running_processes_of_other_builds():
     assert [line.strip() for line in version_lines({"version": "2", "roles": roles})] == [
         "version     2",
         "server: 1, until it restarts",
-        "agent: 0.3 or earlier, until it restarts",
+        "agent: unknown, until it restarts",
     ]

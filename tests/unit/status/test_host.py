@@ -149,7 +149,7 @@ def test_a_role_that_starts_shows_its_log_and_an_old_one_its_version(host):
     host.config.paths.logs.mkdir(exist_ok=True)
     host.config.paths.log("agent").write_text("first\nwaiting for containerd\n")
     assert "agent is starting: waiting for containerd" in host.problem()
-    assert host.lines("")[1:] == ["supervisor: 0.4.0, until it restarts", "server: 0.3 or earlier, until it restarts"]
+    assert host.lines("")[1:] == ["supervisor: 0.4.0, until it restarts", "server: unknown, until it restarts"]
 
 
 @pytest.mark.parametrize(

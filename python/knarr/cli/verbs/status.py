@@ -131,7 +131,7 @@ def version_lines(report: Status) -> list[str]:
     lines = [f"version     {report['version']}"]
     for name, role in report["roles"].items():
         if "version" in role and role["version"] != report["version"]:
-            lines.append(f"            {name}: {role['version'] or '0.3 or earlier'}, until it restarts")
+            lines.append(f"            {name}: {role['version'] or 'unknown'}, until it restarts")
     return lines
 
 
