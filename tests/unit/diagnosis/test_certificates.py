@@ -111,6 +111,7 @@ def test_a_certificate_that_no_route_serves_is_ignored():
 
 def test_a_failing_renewal_is_reported_once_with_the_date():
     failure = event("e", "CertificateFailed", "Secret web: refused") | {"involvedObject": {"uid": "Ingress-web"}}
+    failure["metadata"]["annotations"] = {"knarr.dev/detail": failure["message"]}
     (finding,) = FakeApi([ingress(), failure, secret(certificate(-91, -1))]).why().findings
     assert finding.reason == "CertificateFailed" and "expired on" in finding.evidence[-1]
 
