@@ -61,7 +61,7 @@ def s3_server(folder: Path, address: str = ADDRESS) -> Iterator[S3Server]:
         "master.telemetry": "false",
         "master.peers": "none",
         "master.volumeSizeLimitMB": 64,
-        "volume.max": 32,
+        "volume.max": 256,  # Each bucket takes seven, and after a minute so does the log of the filer.
         "volume.minFreeSpace": "200MiB",
         "filer.localSocket": folder / "filer.sock",
         "s3.localSocket": folder / "s3.sock",
