@@ -83,17 +83,19 @@ async def test_the_lines_of_a_short_pod_outlive_it(node):
 
 
 async def test_no_line_is_lost_or_repeated_across_rotations_and_restarts_of_the_agent(node):
-    """The container counts until it is stopped, and then says how far. Its pod is deleted while no agent runs."""
-    count = "trap 'stop=1' TERM; n=0; until [ $stop ]; do seq $n $((n+499)); n=$((n+500)); sleep 0.1; done; echo $n"
+    """The container counts until it is stopped, and then says how far. Its pod is deleted while no agent runs.
+
+    It counts slowly, because on a busy machine the searches would otherwise never catch up."""
+    count = "trap 'stop=1' TERM; n=0; until [ $stop ]; do seq $n $((n+99)); n=$((n+100)); sleep 0.1; done; echo $n"
     node.run("counter", shell(count))
     seen = 0
     for _ in range(3):
 
-        async def has_more(least=seen + 4000):
-            return len(await messages(node)) > least
+        async def count_more(least=seen + 2000):  # more than one file holds
+            stored = len(await messages(node))
+            return stored > least and stored
 
-        await until(has_more, step=0.5)
-        seen = len(await messages(node))
+        seen = await until(count_more, step=0.5)
         await stop_only_agent(node)
         await node.start_agent()
     # it is missing for a moment in each rotation
@@ -105,7 +107,7 @@ async def test_no_line_is_lost_or_repeated_across_rotations_and_restarts_of_the_
     await until_removed(node)
     found = await messages(node, pod="counter")
     assert found == [str(number) for number in range(len(found))]
-    assert len(found) > seen and len(found) % 500 == 1, "the last line is missing"
+    assert len(found) > seen and len(found) % 100 == 1, "the last line is missing"
 
 
 async def test_the_last_words_of_pods_are_kept_when_the_node_is_taken_down(node):
