@@ -1,7 +1,9 @@
 """The subcommands, one file each, with a click command named `command`."""
 
-lazy import pkgutil
+import os
 
 
 def verb_names() -> list[str]:
-    return sorted(module.name for module in pkgutil.iter_modules(__path__))
+    """Every command calls this, so it avoids pkgutil, which would import `inspect`."""
+    files = (name for name in os.listdir(__path__[0]) if name.endswith(".py") and name != "__init__.py")
+    return sorted(name.removesuffix(".py") for name in files)
