@@ -2,12 +2,15 @@
 
 import asyncio
 import inspect
+import itertools
 import time
 from collections.abc import Callable
 from typing import Any
 
 DEADLINE_SECONDS = 120.0
-PAUSE_SECONDS_MAX = 1.0
+PAUSE_SECONDS_MAX = 2.0
+# A pause also lasts at most so many times as long as the check before it, and at most so many steps.
+PAUSE_CHECKS_MAX, PAUSE_STEPS_MAX = 4, 20
 
 
 def eventually(check: Callable[[], Any], seconds: float = DEADLINE_SECONDS, step: float = 0.1) -> Any:
@@ -15,7 +18,7 @@ def eventually(check: Callable[[], Any], seconds: float = DEADLINE_SECONDS, step
     such error is reported."""
     __tracebackhide__ = True
     end = time.monotonic() + seconds
-    while True:
+    for attempt in itertools.count(1):
         began = time.monotonic()
         try:
             if result := check():
@@ -24,7 +27,8 @@ def eventually(check: Callable[[], Any], seconds: float = DEADLINE_SECONDS, step
             result = error
         _check_deadline(end, seconds, result)
         # A check that runs a command must leave CPU time to what it waits for.
-        time.sleep(max(step, min(time.monotonic() - began, PAUSE_SECONDS_MAX)))
+        pause = (time.monotonic() - began) * min(attempt, PAUSE_CHECKS_MAX)
+        time.sleep(max(step, min(pause, step * PAUSE_STEPS_MAX, PAUSE_SECONDS_MAX)))
 
 
 async def until(check: Callable[[], Any], seconds: float = DEADLINE_SECONDS, step: float = 0.02) -> Any:
