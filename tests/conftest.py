@@ -88,9 +88,10 @@ def fork_server(tmp_path_factory: pytest.TempPathFactory, worker_id: str) -> Ite
 @pytest.fixture(scope="module", autouse=True)
 def fork_commands(request: pytest.FixtureRequest) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        if os.environ.get("FORK_COMMANDS") == "1" and stages.may_fork(request.node.nodeid):
+        if os.environ.get("FORK_COMMANDS") == "1":
             server = request.getfixturevalue("fork_server")
             patch.setattr(forked_commands, "server", server)
+            patch.setattr(server, "real_verbs", () if stages.may_fork(request.node.nodeid) else ("up",))
             forked_plans.fork_engines(server, patch)
         yield
 

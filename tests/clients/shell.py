@@ -10,16 +10,17 @@ import re
 import shutil
 import subprocess
 
-from tests.support import forked_commands
 from tests.support.clusters import COMMAND_SECONDS, KNARR, KUBECTL
+from tests.support.forked_commands import knarr_for_scripts
 from tests.support.targets import Target
 
 EVENTUALLY = """#!/bin/sh
 # repeats a command until it succeeds, and shows only its last output
-end=$(($(date +%s) + 120))
+end=$(($(date +%s) + 120)) tenths=1
 while [ "$(date +%s)" -lt $end ]; do
     if out=$("$@" 2>&1); then [ -z "$out" ] || printf '%s\\n' "$out"; exit 0; fi
-    sleep 0.1
+    sleep 0.$tenths
+    [ $tenths = 8 ] || tenths=$((tenths * 2))
 done
 printf '%s\\n' "$out"
 exit 1
@@ -54,11 +55,7 @@ class Shell:
         commands.mkdir(parents=True)
         real = shutil.which(kubectl)
         assert real, f"no kubectl at {kubectl}"
-        self._inherited: list[int] = []
-        if forked_commands.server and real == str(KNARR):
-            self._inherited.append(forked_commands.server.write_program(commands / "kubectl"))
-        else:
-            (commands / "kubectl").symlink_to(real)
+        (commands / "kubectl").symlink_to(knarr_for_scripts() if real == str(KNARR) else real)
         kustomize = f'#!/bin/sh\nshift\nexec {shutil.which(KUBECTL)} kustomize "$@"\n'  # kubectl has it built in
         for name, script in (("eventually", EVENTUALLY), ("watching", WATCHING), ("kustomize", kustomize)):
             (commands / name).write_text(script)
@@ -85,7 +82,6 @@ class Shell:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            pass_fds=self._inherited,
             timeout=COMMAND_SECONDS,
             check=False,
         )

@@ -147,11 +147,9 @@ class Pods:
 
 
 @pytest.fixture(scope="module")
-def own(real: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
+def own(real: Cluster) -> Cluster:
     """The cluster `real`, controlled with knarr's own commands."""
-    program = tmp_path_factory.mktemp("own") / "kubectl"
-    program.symlink_to(KNARR)
-    return replace(real, program=str(program))
+    return replace(real, program=str(KNARR))
 
 
 @pytest.fixture(scope="module", params=["real", "own", "real_docker"])

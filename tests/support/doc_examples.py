@@ -6,7 +6,8 @@ from pathlib import Path
 
 from knarr.kubectl.main import command_names
 
-from tests.support.clusters import KNARR, ROOT, Done, run
+from tests.support.clusters import ROOT, Done, run
+from tests.support.forked_commands import knarr_for_scripts
 
 SECTIONS = ("start", "guides", "operating", "reference")
 # The examples use the host's default configuration file.
@@ -40,5 +41,5 @@ def files(page: str) -> dict[str, str]:
 
 
 def shell(script: str, directory: Path, **environment: str | os.PathLike[str]) -> Done:
-    variables = {"KNARR": KNARR, "HOME": directory, **environment}
+    variables = {"KNARR": knarr_for_scripts(), "HOME": directory, **environment}
     return run("sh", "-c", PRELUDE + script, **{name: os.fspath(value) for name, value in variables.items()})

@@ -1,7 +1,8 @@
 """Imports knarr once, and then forks for each command that forked_commands.py or fork_client.py sends.
 
-A request is a marshalled dict with five descriptors: a socket for replies, the network namespace, and the three
-standard files. The replies are the command's pid, and then its exit code. The server ends when its client does.
+A request is a marshalled dict with descriptors: a socket for replies, the network namespace, the working directory,
+the three standard files, and for a supervisor the pipe on which it reports. The replies are the command's pid, and then
+its exit code. The server ends when its standard input does.
 """
 
 import atexit
@@ -13,6 +14,7 @@ import os
 import pkgutil
 import runpy
 import select
+import signal
 import socket
 import sys
 import time
@@ -21,7 +23,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple
+from types import SimpleNamespace
+from typing import NamedTuple, NoReturn
 
 from knarr.kits.system import relaunch
 from knarr.kits.system.process import SYS_PIDFD_OPEN
@@ -32,10 +35,21 @@ PACKAGES = (
     "diagnosis", "images", "ingress", "kubectl", "logs", "manifests", "network", "notifications", "plan_engine",
     "planning", "releasing", "status", "tenants", "undo", "volumes",
 )  # fmt: skip
+# Roles import these lazily.
+LAZY_MODULES = ("knarr.kits.oci", "uvloop")
+# These start `python -P -m MODULE`, and use `sys` for nothing else.
+MODULE_STARTERS = (
+    "knarr.cluster.roles.verdict_runner",
+    "knarr.cluster.supervision.notifier_timer",
+    "knarr.planning.child",
+    "knarr.volumes.master.service",
+)
+NOTIFY_VARIABLE = "KNARR_NOTIFY_FD"
 REQUEST_BYTES_MAX = 100_000
 CLONE_NEWUTS = 0x04000000
 CLONE_NEWNET = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
+EXECV = os.execv
 
 
 def import_packages() -> None:
@@ -44,6 +58,23 @@ def import_packages() -> None:
         for module in pkgutil.walk_packages(package.__path__, f"knarr.{name}."):
             if not module.name.endswith("__main__"):
                 importlib.import_module(module.name)
+    for name in LAZY_MODULES:
+        importlib.import_module(name)
+
+
+def fork_children_too(directory: str) -> None:
+    """Have this server also start the interpreters that a command would start, except those of restarted roles."""
+    client = SimpleNamespace(**runpy.run_path(os.path.join(os.path.dirname(__file__), "fork_client.py")))
+    for name in MODULE_STARTERS:
+        sys.modules[name].sys = SimpleNamespace(executable=f"{directory}/{client.PYTHON}")
+
+    def execv(program: str, words: list[str]) -> NoReturn:
+        if words[2:3] == ["up"] and NOTIFY_VARIABLE in os.environ:
+            client.send(directory, words[1:], int(os.environ[NOTIFY_VARIABLE])).recv(16)
+            os._exit(0)
+        EXECV(program, words)
+
+    os.execv = execv
 
 
 class QuickExit:
@@ -76,6 +107,7 @@ class QuickExit:
 class Command(NamedTuple):
     pid: int
     replies: int
+    is_tied: bool  # whether it must die with its caller
 
     def reply(self, number: int) -> None:
         with suppress(ConnectionError):  # The caller was killed.
@@ -85,7 +117,13 @@ class Command(NamedTuple):
 def report_until_next_request(requests: socket.socket, running: dict[int, Command]) -> None:
     """Send the exit codes of the commands that end. running: by their pidfds."""
     while True:
-        ready = select.select([requests.fileno(), *running], [], [])[0]
+        callers = {each.replies: pidfd for pidfd, each in running.items() if each.is_tied}
+        ready = select.select([0, requests.fileno(), *running, *callers], [], [])[0]
+        if 0 in ready:
+            os._exit(0)
+        for pidfd in (callers[each] for each in callers.keys() & ready):
+            os.kill(running[pidfd].pid, signal.SIGKILL)
+            running[pidfd] = running[pidfd]._replace(is_tied=False)
         for pidfd in running.keys() & ready:
             command = running.pop(pidfd)
             command.reply(relaunch.ForkedChild(command.pid).wait())
@@ -94,22 +132,20 @@ def report_until_next_request(requests: socket.socket, running: dict[int, Comman
             return
 
 
-def fork_for_each_request(requests: socket.socket) -> tuple[bytes, list[int]]:
-    """Returns only in the children, each with its request, its network namespace and its standard files."""
+def fork_for_each_request(requests: socket.socket) -> tuple[dict, list[int]]:
+    """Returns only in the children, each with its request, and the descriptors but the first."""
     running: dict[int, Command] = {}
     with requests:
         while True:
             report_until_next_request(requests, running)
-            request, descriptors, _, _ = socket.recv_fds(requests, REQUEST_BYTES_MAX, 5)
-            if not request:
-                os._exit(0)
-            replies, *files = descriptors
+            text, (replies, *files), _, _ = socket.recv_fds(requests, REQUEST_BYTES_MAX, 7)
+            request = marshal.loads(text)
             pid = os.fork()
             if pid == 0:
                 close_all([replies, *running, *(each.replies for each in running.values())])
                 return request, files
             close_all(files)
-            command = Command(pid, replies)
+            command = Command(pid, replies, request.get("is_tied", False))
             running[LIBC.syscall(SYS_PIDFD_OPEN, pid, 0)] = command
             command.reply(pid)
 
@@ -123,7 +159,7 @@ def enter_host(network: int, hostname: str) -> None:
     if not os.path.samestat(os.fstat(network), os.stat("/proc/self/ns/net")) and LIBC.setns(network, CLONE_NEWNET):
         raise OSError(ctypes.get_errno(), "setns")
     os.close(network)
-    if hostname:
+    if hostname not in ("", socket.gethostname()):
         if LIBC.unshare(CLONE_NEWUTS):
             raise OSError(ctypes.get_errno(), "unshare")
         socket.sethostname(hostname)
@@ -141,16 +177,21 @@ def replace_standard_files(files: list[int]) -> None:
 
 def become_command(requests: socket.socket) -> None:
     """Returns only in the children, each with the files, variables and arguments of its command."""
-    text, (network, *files) = fork_for_each_request(requests)
-    replace_standard_files(files)
-    request = marshal.loads(text)
+    request, (network, directory, *files) = fork_for_each_request(requests)
+    replace_standard_files(files[:3])
     enter_host(network, request["hostname"])
-    os.chdir(request["directory"])
+    os.fchdir(directory)
+    os.close(directory)
+    if "umask" in request:
+        os.umask(request["umask"])
     os.environ.clear()
     os.environ.update(request["environment"])
+    for notify in files[3:]:
+        os.setsid()
+        os.environ[NOTIFY_VARIABLE] = str(notify)
     sys.argv = request["words"]
     if not relaunch._set_command_line([sys.executable, *sys.argv]):  # knarr finds its processes by that.
-        os.execv(sys.executable, [sys.executable, *sys.argv])
+        EXECV(sys.executable, [sys.executable, *sys.argv])
 
 
 def wait_until_single_threaded() -> None:
@@ -170,6 +211,7 @@ def main() -> None:
     wait_until_single_threaded()
     cli = importlib.import_module("knarr.cli")
     cli.main = partial(quick_exit.run, cli.main)  # The roles that a command forks also start there.
+    fork_children_too(sys.argv[2])
     gc.freeze()
     gc.enable()
     try:
@@ -178,8 +220,11 @@ def main() -> None:
         traceback.print_exc()
         os._exit(os.EX_SOFTWARE)
     match sys.argv:
-        case ["-P", "-m", module]:
-            runpy.run_module(module, run_name="__main__")
+        case ["-P", "-m", module, *arguments]:
+            sys.argv = [module, *arguments]
+            if not hasattr(sys.modules[module], "__path__"):
+                del sys.modules[module]  # runpy would warn
+            quick_exit.run(partial(runpy.run_module, module, run_name="__main__"))
         case _:
             cli.main()
 

@@ -12,16 +12,17 @@ import subprocess
 import sys
 import tempfile
 import time
-import zlib
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.support import fork_client
+
 KNARR = Path(sys.executable).with_name("knarr")
 SET_HOSTNAME = 'echo "$0" >/proc/sys/kernel/hostname && exec "$@"'
 # Neither the interpreter's start nor an import depends on these, or on those of proxies.
-FREE_VARIABLES = {"HOME", "KUBECONFIG", "PATH", "PYTEST_CURRENT_TEST"}
+FREE_VARIABLES = {"COMPOSE_FILE", "DOCKER_HOST", "HOME", "KUBECONFIG", "PATH", "PYTEST_CURRENT_TEST"}
 # The real program takes about this long to start on a fast machine. Tests should have the same pace with both.
 START_SECONDS = 0.2
 ARGUMENTS_LENGTH_MAX = 4000
@@ -86,35 +87,40 @@ class ForkServer:
 
     def __init__(self, used_verbs: Path | None = None) -> None:
         self._environment = dict(os.environ)
+        self.real_verbs: tuple[str, ...] = ()  # These are left to the real program every time.
         self._cleanup = ExitStack()
-        self._used_verbs = used_verbs or Path(self._cleanup.enter_context(tempfile.TemporaryDirectory()))
-        self._requests, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with theirs:
+        # The path of a socket must be short, so TMPDIR may not do.
+        self._directory = Path(self._cleanup.enter_context(tempfile.TemporaryDirectory(prefix="forks-", dir="/tmp")))
+        self._used_verbs = self._directory / fork_client.USED_COMMANDS
+        if used_verbs:
+            self._used_verbs.symlink_to(used_verbs)
+        else:
+            self._used_verbs.mkdir()
+        self.program = self._directory / "knarr"  # a stand-in, for scripts
+        self.program.write_text(
+            f"#!{sys.executable} -IS\n"
+            "import sys\n"
+            f"sys.path.append({os.path.dirname(__file__)!r})\n"
+            "import fork_client\n"
+            f"fork_client.main({str(self._directory)!r})\n"
+        )
+        self.program.chmod(0o755)
+        (self._directory / fork_client.PYTHON).symlink_to(self.program)
+        self._requests = self._cleanup.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as theirs:
+            theirs.bind(str(self._directory / fork_client.SOCKET))
+            self._requests.connect(theirs.getsockname())
+            script = Path(__file__).with_name("fork_server.py")
             self._process = subprocess.Popen(
-                [sys.executable, "-P", Path(__file__).with_name("fork_server.py"), str(theirs.fileno())],
-                stdin=subprocess.DEVNULL,
+                [sys.executable, "-P", script, str(theirs.fileno()), self._directory],
+                stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
             )
 
     def close(self) -> None:
-        self._requests.shutdown(socket.SHUT_WR)  # A script's process may still have a copy.
-        self._requests.close()
-        self._process.wait()
+        self._process.communicate(b"end")  # A forked process of the tests may still have a copy of the pipe.
         self._cleanup.close()
-
-    def write_program(self, path: Path) -> int:
-        """Write a stand-in for `knarr`. Returns a descriptor that its callers must inherit."""
-        server = self._requests.fileno()
-        path.write_text(
-            f"#!{sys.executable} -IS\n"
-            "import sys\n"
-            f"sys.path.append({os.path.dirname(__file__)!r})\n"
-            "import fork_client\n"
-            f"fork_client.main({server})\n"
-        )
-        path.chmod(0o755)
-        return server
 
     def run(
         self, words: Sequence[str], stdin: str | None, timeout: float, environment: Mapping[str, str]
@@ -125,11 +131,10 @@ class ForkServer:
             return None
         time.sleep(START_SECONDS)
         with ExitStack() as stack:
-            network = stack.enter_context(open(command.network, "rb"))
             given, out, err = (stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(3))
             given.write(stdin or "")
             given.seek(0)
-            code = self._fork(command, environment, [file.fileno() for file in (network, given, out, err)], timeout)
+            code = self._fork(command, environment, [file.fileno() for file in (given, out, err)], timeout)
             out.seek(0)
             err.seek(0)
             if code is None:
@@ -141,23 +146,16 @@ class ForkServer:
         command = split_prefix(words)
         if not self._can_fork(command, environment):
             return None
-        with open(command.network, "rb") as network:
-            return self._send(command, environment, [network.fileno(), *files])
+        return self._send(command, environment, files)
 
     def start_module(self, module: str, environment: Mapping[str, str], files: list[int]) -> ForkedCommand | None:
         """Like `start`, for `python -P -m MODULE`. Returns None for the module's first use, too."""
         if not self._has_same_variables(environment) or self._is_first_use(module):
             return None
-        command = split_prefix(["-P", "-m", module])
-        with open(command.network, "rb") as network:
-            return self._send(command, environment, [network.fileno(), *files])
+        return self._send(split_prefix(["-P", "-m", module]), environment, files)
 
     def _is_first_use(self, verb: str) -> bool:
-        try:
-            (self._used_verbs / f"{zlib.crc32(verb.encode()):x}").touch(exist_ok=False)
-        except FileExistsError:
-            return False
-        return True
+        return fork_client.is_first_use(str(self._used_verbs), verb)
 
     def _has_same_variables(self, environment: Mapping[str, str]) -> bool:
         changed = {name for name, _ in environment.items() ^ self._environment.items()}
@@ -167,6 +165,7 @@ class ForkServer:
         return (
             len(command.words) > 1
             and command.words[0] == str(KNARR)
+            and command.words[1] not in self.real_verbs
             and sum(map(len, command.words)) <= ARGUMENTS_LENGTH_MAX
             and self._has_same_variables(environment)
             and os.path.exists(command.network)
@@ -186,12 +185,20 @@ class ForkServer:
 
     def _send(self, command: HostCommand, environment: Mapping[str, str], descriptors: list[int]) -> ForkedCommand:
         variables = {name: os.fspath(value) for name, value in environment.items()}
-        request = command._asdict() | {"words": [*command.words], "environment": variables}
+        request = {"words": [*command.words], "hostname": command.hostname, "environment": variables}
         replies, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with theirs:
-            socket.send_fds(self._requests, [marshal.dumps(request)], [theirs.fileno(), *descriptors])
+        with theirs, ExitStack() as stack:
+            places = (os.open(command.network, os.O_RDONLY), os.open(command.directory, os.O_PATH))
+            for place in places:
+                stack.callback(os.close, place)
+            socket.send_fds(self._requests, [marshal.dumps(request)], [theirs.fileno(), *places, *descriptors])
         return ForkedCommand(command.words, replies)
 
 
 # tests/conftest.py sets it for the files that may use it.
 server: ForkServer | None = None
+
+
+def knarr_for_scripts() -> Path:
+    """`knarr`, or its stand-in. The script must not change a variable on which an import depends."""
+    return server.program if server else KNARR

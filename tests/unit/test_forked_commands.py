@@ -45,28 +45,33 @@ def test_output_and_exit_code_are_the_same(
 
 
 @pytest.mark.parametrize("arguments", ["label --local a=b -o yaml -f -", "status --no-such-flag"])
-def test_a_script_gets_the_same_from_the_stand_in(server, tmp_path, arguments):
-    inherited = [server.write_program(tmp_path / "knarr")]
-
+def test_a_script_gets_the_same_from_the_stand_in(server, arguments):
     def run(program):
         script = f"{{ cat | {program} {arguments}; echo $?; }} | cat"
-        done = subprocess.run(
-            ["sh", "-c", script], input=MANIFEST, capture_output=True, text=True, pass_fds=inherited, check=True
-        )
+        done = subprocess.run(["sh", "-c", script], input=MANIFEST, capture_output=True, text=True, check=True)
         return done.stdout, done.stderr
 
-    assert run(tmp_path / "knarr") == run(KNARR)
+    assert run(server.program) == run(KNARR)
 
 
 def test_the_stand_in_passes_a_signal_on(server, tmp_path):
-    inherited = [server.write_program(tmp_path / "knarr")]
     os.mkfifo(tmp_path / "fifo")
     with (
-        subprocess.Popen([tmp_path / "knarr", *LABEL[1:], tmp_path / "fifo"], pass_fds=inherited) as stand_in,
+        subprocess.Popen([server.program, *LABEL[1:], tmp_path / "fifo"]) as stand_in,
         (tmp_path / "fifo").open("w"),  # This waits until the command has opened it.
     ):
         stand_in.terminate()
         assert stand_in.wait(DEADLINE_SECONDS) == 128 + signal.SIGTERM
+
+
+def test_a_command_dies_with_its_stand_in(server, tmp_path):
+    os.mkfifo(tmp_path / "fifo")
+    with (
+        subprocess.Popen([server.program, *LABEL[1:], tmp_path / "fifo"], stdout=subprocess.PIPE) as stand_in,
+        (tmp_path / "fifo").open("w"),
+    ):
+        stand_in.kill()
+        assert stand_in.communicate(timeout=DEADLINE_SECONDS)[0] == b""  # The command has this pipe too.
 
 
 def test_only_one_server_of_a_run_leaves_a_command_to_the_real_program(tmp_path):

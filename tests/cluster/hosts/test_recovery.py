@@ -20,6 +20,7 @@ from knarr.cluster.identity import cluster_id
 
 from tests.cluster.hosts.test_masters import voters
 from tests.support.clusters import KNARR, ROOT, Cluster, Done, eventually, free_port, run
+from tests.support.forked_commands import knarr_for_scripts
 
 NET = f"127.{100 + os.getpid() % 100}.40"
 PAGE = (ROOT / "docs" / "operating" / "recovery.md").read_text()
@@ -47,7 +48,7 @@ class Host(Cluster):
 
     def shell(self, script: str, **variables: str) -> Done:
         prelude = 'set -e; knarr() { "$KNARR" "$@" --data-dir "$DIR"; }\n'
-        return run("sh", "-c", prelude + script, KNARR=str(KNARR), DIR=str(self.data_dir), **variables)
+        return run("sh", "-c", prelude + script, KNARR=str(knarr_for_scripts()), DIR=str(self.data_dir), **variables)
 
     def follow(self, section: str, block: int = 0, **variables: str) -> Done:
         done = self.shell(SECTIONS[section][block], **variables)

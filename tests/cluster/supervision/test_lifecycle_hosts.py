@@ -150,7 +150,7 @@ def test_a_death_restarts_no_container(two: tuple[HostCluster, HostCluster, Trac
         assert done.code == 0, done.err + logs(one)
 
     def all_back() -> bool:
-        found = {role: one.status()["roles"][role]["pid"] for role in ROLES}  # type: ignore[index]
+        found = {name: role["pid"] for name, role in one.status()["roles"].items()}  # type: ignore[attr-defined]
         return all(found[role] and (found[role] != pids[role]) == (role in victims) for role in ROLES)
 
     eventually(all_back)
