@@ -91,7 +91,7 @@ def fork_commands(request: pytest.FixtureRequest) -> Iterator[None]:
         if os.environ.get("FORK_COMMANDS") == "1":
             server = request.getfixturevalue("fork_server")
             patch.setattr(forked_commands, "server", server)
-            patch.setattr(server, "real_verbs", () if stages.may_fork(request.node.nodeid) else ("up",))
+            patch.setattr(server, "real_verbs", () if stages.may_fork_up(request.node.nodeid) else ("up",))
             forked_plans.fork_engines(server, patch)
         yield
 

@@ -32,8 +32,8 @@ SLOW = [
     "unit/test_forked_commands.py",
     "unit/test_core_log.py::test_members_elections_and_an_outage",
 ]
-# These test how knarr's processes start and end, so FORK_COMMANDS does not apply to them.
-NEVER_FORKED = [
+# These test how knarr's processes start and end, so their `knarr up` is never forked.
+REAL_STARTS = [
     "chaos/test_supervisor.py",
     "cluster/supervision/test_lifecycle.py",
     "cluster/supervision/test_lifecycle_hosts.py",
@@ -86,7 +86,7 @@ def _compile(entries: list[str]) -> re.Pattern[str]:
 
 
 _MARKERS = {"long": _compile(LONG), "system": _compile(SYSTEM), "slow": _compile(SLOW), "manual": _compile(["manual/"])}
-_NEVER_FORKED = _compile(NEVER_FORKED)
+_REAL_STARTS = _compile(REAL_STARTS)
 _ORDER = _compile(LONGEST_FILES)
 
 
@@ -94,8 +94,8 @@ def markers(test_id: str) -> list[str]:
     return [marker for marker, pattern in _MARKERS.items() if pattern.match(test_id)]
 
 
-def may_fork(test_id: str) -> bool:
-    return not _NEVER_FORKED.match(test_id)
+def may_fork_up(test_id: str) -> bool:
+    return not _REAL_STARTS.match(test_id)
 
 
 def rank(test_id: str) -> int:
