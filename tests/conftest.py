@@ -13,6 +13,7 @@ import pytest
 from hypothesis.internal import entropy
 from hypothesis.internal.conjecture import providers
 from knarr import _core
+from knarr.cluster.pki import prepare
 from knarr.kits import clock
 lazy from knarr.agent.daemons.containerd import import_images
 
@@ -72,6 +73,14 @@ def own_state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[No
     """Commands note themselves there for `knarr undo`, and must not push out the notes of whoever runs the tests."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def certificates_without_fork() -> Iterator[None]:
+    """A worker has threads, so its fork could deadlock. Commands still make their certificates in a child."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(prepare, "run_in_child", lambda work, *_: work())
         yield
 
 

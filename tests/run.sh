@@ -205,7 +205,7 @@ cluster_tests() { without_disk_pressure pytest "$1" -m "$2" tests --ignore tests
 run_cluster() {
     markers='not long and not manual'
     ! has_conda || markers="$markers and not system"
-    cluster_tests $((cores * 2 + 1)) "$markers"
+    cluster_tests $((cores * 2)) "$markers"
 }
 
 prepare_long() { prepare_cluster; }

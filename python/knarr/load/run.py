@@ -347,8 +347,8 @@ class _Run:
                     error = error.exceptions[0]
                 if isinstance(error, Refusal | WaitTimeout):
                     raise error from None
-                frames = traceback.extract_tb(error.__traceback__)
-                line = next((each.lineno for each in frames if each.filename != __file__), 0)
+                frames = traceback.walk_tb(error.__traceback__)
+                line = next((number for frame, number in frames if frame.f_code.co_filename != __file__), 0)
                 message = f"{self._scenario.name}, line {line}: {type(error).__name__}: {error}"
                 raise Refusal(message, "all objects of this run are removed") from None
 

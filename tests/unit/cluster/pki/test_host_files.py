@@ -207,10 +207,9 @@ def test_the_key_file_is_checked_on_masters_only(tmp_path):
 
 @pytest.fixture
 def checks(monkeypatch):
-    """The full checks of certificates, which run in this process."""
+    """The full checks of certificates."""
     done = []
     ensure = host_certificates.ensure
-    monkeypatch.setattr(prepare, "run_in_child", lambda work, *_: work())
     monkeypatch.setattr(host_certificates, "ensure", lambda config: done.append(ensure(config)))
     return done
 

@@ -227,6 +227,7 @@ def machine(world, tmp_path, monkeypatch):
     patch(supervisor, "fork_command", lambda _program, *rest: made.spawn(*rest[:3]))
     patch(supervisor, "select", Overlay(select, poll=made.poll))
     patch(supervisor, "signal", Overlay(signal, signal=made.handlers.__setitem__, set_wakeup_fd=made.record("wakeup")))
+    patch(supervisor.stop_notice, "announce", lambda _config: None)
     patch(supervisor, "until_tick", lambda period: period)
     patch(supervisor, "containerd_and_shims", lambda _config: made.running("containerd"))
     patch(supervisor, "log_format", Overlay(supervisor.log_format, set_python_level=lambda _level: None))
