@@ -147,7 +147,7 @@ def test_a_joining_host_may_repeat_the_ranges_in_effect_and_no_others(tmp_path):
     def join(given, ranges):
         own = resolve_config(str(tmp_path), HOST | given | {"join": "192.0.2.9:6443"})
         settings = inherit_settings(IPV4 | {"ipv6_cluster_cidr": "", "ipv6_service_cidr": ""}, given)
-        check_ipv6(own, resolve_config(str(tmp_path), HOST | settings), {"settings": settings, "ipv6": ipv6}, print)
+        check_ipv6(own, resolve_config(str(tmp_path), HOST | settings), {"settings": settings, "ipv6": ranges}, print)
 
     in_effect = {"pods": ["fd00:1::/56"], "services": ["fd00:2::/112"], "nodePrefix": 64}
     join(BOTH, in_effect)
