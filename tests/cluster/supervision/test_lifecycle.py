@@ -81,11 +81,44 @@ def test_detach_returns_through_a_pipe_and_says_its_progress_on_standard_error(t
         assert made.down("--purge").code == 0
 
 
-def test_up_again_keeps_the_processes(own: Cluster) -> None:
-    pids = {role: own.pid(role) for role in (*ROLES, "supervisor")}
-    done = run(KNARR, "up", "--detach", "--data-dir", own.data_dir)  # the directory stores the flags
-    assert done.code == 0, done.err
-    assert {role: own.pid(role) for role in (*ROLES, "supervisor")} == pids
+class TestARunningCluster:
+    """These tests change nothing, so they share one."""
+
+    @pytest.fixture(scope="class")
+    @classmethod
+    def own(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+        with cluster(tmp_path_factory.mktemp("running"), ADDRESS) as made:
+            yield made
+
+    def test_up_again_keeps_the_processes(self, own: Cluster) -> None:
+        pids = {role: own.pid(role) for role in (*ROLES, "supervisor")}
+        done = run(KNARR, "up", "--detach", "--data-dir", own.data_dir)  # the directory stores the flags
+        assert done.code == 0, done.err
+        assert {role: own.pid(role) for role in (*ROLES, "supervisor")} == pids
+
+    def test_other_settings_are_refused_while_it_runs(self, own: Cluster) -> None:
+        before = (own.data_dir / "config.json").read_bytes()
+        for flag, value in (("--port", "7443"), ("--tls-san", "other.example"), ("--node-name", "other")):
+            done = run(KNARR, "up", "--detach", "--data-dir", own.data_dir, flag, value)
+            assert done.code == 1 and flag in done.err.splitlines()[0] and "knarr down" in done.err, done
+        done = run(KNARR, "server", "--data-dir", own.data_dir, "--port", "7443")
+        assert done.code == 1 and "a server already runs" in done.err
+        assert (own.data_dir / "config.json").read_bytes() == before
+
+    def test_status_prints_nothing_but_json(self, own: Cluster) -> None:
+        done = run(KNARR, "status", "--data-dir", own.data_dir, "-o", "json")
+        found = json.loads(done.out)
+        assert done.code == 0 and done.err == ""
+        assert found["ready"] is True and found["server"] == f"https://{ADDRESS}:{own.port}"
+        assert found["node"] == {"name": "node-1", "address": ADDRESS, "ready": True}
+        assert found["kubeconfig"] == str(own.kubeconfig) and found["dataDir"] == str(own.data_dir)
+        assert set(found["roles"]) == {"supervisor", *ROLES}
+        for role in found["roles"].values():
+            assert role["running"] and role["pid"] and role["memoryBytes"] > 1 << 20 and role["restarts"] == 0
+        text = run(KNARR, "status", "--data-dir", own.data_dir).out
+        assert all(str(role["pid"]) in text for role in found["roles"].values()) and found["server"] in text
+        done = run(KNARR, "status", "--data-dir", own.data_dir / "none", "-o", "json")
+        assert done.code == 1 and done.out == "" and done.err.startswith("error: ")
 
 
 def test_a_take_over_obeys_the_flag_disable(own: Cluster) -> None:
@@ -99,32 +132,6 @@ def test_a_detached_take_over_replaces_only_the_supervisor(own: Cluster) -> None
     done = run(KNARR, "up", "--detach", "--take-over", "--data-dir", own.data_dir)
     assert done.code == 0, done
     assert own.pid("supervisor") != supervisor and [own.pid(role) for role in ROLES] == roles
-
-
-def test_other_settings_are_refused_while_it_runs(own: Cluster) -> None:
-    before = (own.data_dir / "config.json").read_bytes()
-    for flag, value in (("--port", "7443"), ("--tls-san", "other.example"), ("--node-name", "other")):
-        done = run(KNARR, "up", "--detach", "--data-dir", own.data_dir, flag, value)
-        assert done.code == 1 and flag in done.err.splitlines()[0] and "knarr down" in done.err, done
-    done = run(KNARR, "server", "--data-dir", own.data_dir, "--port", "7443")
-    assert done.code == 1 and "a server already runs" in done.err
-    assert (own.data_dir / "config.json").read_bytes() == before
-
-
-def test_status_prints_nothing_but_json(own: Cluster) -> None:
-    done = run(KNARR, "status", "--data-dir", own.data_dir, "-o", "json")
-    found = json.loads(done.out)
-    assert done.code == 0 and done.err == ""
-    assert found["ready"] is True and found["server"] == f"https://{ADDRESS}:{own.port}"
-    assert found["node"] == {"name": "node-1", "address": ADDRESS, "ready": True}
-    assert found["kubeconfig"] == str(own.kubeconfig) and found["dataDir"] == str(own.data_dir)
-    assert set(found["roles"]) == {"supervisor", *ROLES}
-    for role in found["roles"].values():
-        assert role["running"] and role["pid"] and role["memoryBytes"] > 1 << 20 and role["restarts"] == 0
-    text = run(KNARR, "status", "--data-dir", own.data_dir).out
-    assert all(str(role["pid"]) in text for role in found["roles"].values()) and found["server"] in text
-    done = run(KNARR, "status", "--data-dir", own.data_dir / "none", "-o", "json")
-    assert done.code == 1 and done.out == "" and done.err.startswith("error: ")
 
 
 def test_down_keeps_the_data_and_purge_deletes_it(tmp_path: Path) -> None:
