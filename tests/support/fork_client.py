@@ -43,11 +43,14 @@ def is_first_use(used_commands: str, name: str) -> bool:
 
 
 def main(server: str) -> None:
-    words = sys.argv
+    words, used_commands = sys.argv, f"{server}/{USED_COMMANDS}"
     if words[0] == f"{server}/{PYTHON}":
         words = words[1:]
-        if is_first_use(f"{server}/{USED_COMMANDS}", words[2]):
+        if is_first_use(used_commands, words[2]):
             os.execv(sys.executable, [sys.executable, *words])
+    elif words[0] == f"{server}/knarr" and words[1:] and is_first_use(used_commands, words[1]):
+        knarr = f"{os.path.dirname(sys.executable)}/knarr"
+        os.execv(knarr, [knarr, *words[1:]])
     forwarded = (_signal.SIGINT, _signal.SIGTERM)
     _signal.pthread_sigmask(_signal.SIG_BLOCK, forwarded)  # until the command's pid is known
     replies = send(server, words)
