@@ -13,7 +13,7 @@ Options = TypedDict(
         "of": str,  # restore: the claim whose data is restored
         "from": str,  # restore
         "stop_pods": bool,  # restore
-        "only": bool,  # restore: skip the other claims of the same moment.
+        "only": bool,  # restore: skip the other claims of the same moment. `knarr undo` omits it, which means True.
         "again": bool,  # restore: go ahead even if this repeats the last restore
         "lost_host": str,  # restore: only while the volume is still on this host
         "accept": list[str],  # restore, move: see room.py

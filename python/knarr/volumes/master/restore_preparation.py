@@ -142,7 +142,7 @@ async def _other_sources(context: Context, inventory: Inventory, choice: SourceC
 
     The request must name all claims, because that is what keeps two tasks from working on one claim at the same time.
     """
-    if context.options.get("only"):
+    if context.options.get("only", True):
         return []
     others = await partners.find_partners(context, inventory, choice, first)
     names = [each.claim for each in others]

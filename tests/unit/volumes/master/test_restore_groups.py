@@ -162,6 +162,17 @@ async def test_claims_that_were_deleted_together_come_back_together_for_their_po
     assert contents(world) == ["first"] * 2
 
 
+@on_jumping_clock
+async def test_an_undo_restores_the_claims_of_a_group_one_by_one(world):
+    remove_pod(world)
+    for claim in BOTH:
+        world.delete_claim(claim)
+    for claim in BOTH:
+        options = {"of": claim, "from": "bin", "node": "", "stop_pods": False}
+        assert (await world.run("restore", [claim], **options)).error == ""
+    assert contents(world) == ["first"] * 2
+
+
 def remove_pod(world, name="db"):
     world.workers.clear()
     world.api.remove(PODS, name, "shop")
