@@ -65,11 +65,9 @@ def _is_write(verb="GET", path="", body=None, *, result):
 
 
 def hurry(monkeypatch):
-    """Shorten the pauses, and treat the holder of each Lease as dead, although it is this very process."""
+    """Wait for no outage, and treat the holder of each Lease as dead, although it is this very process."""
     monkeypatch.setattr(records, "_has_died", lambda *_: True)
     monkeypatch.setattr("knarr.releasing.switching.OUTAGE_SECONDS_MAX", 0)
-    monkeypatch.setattr("knarr.releasing.switching.POLL_SECONDS", 0.1)
-    monkeypatch.setattr("knarr.compose.waiting.POLL_SECONDS", 0.1)
 
 
 def end_state(http, namespace):

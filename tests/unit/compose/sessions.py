@@ -64,5 +64,5 @@ def cluster():
 
 @pytest.fixture
 def planning_session(cluster, monkeypatch):
-    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.02)
+    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.1)  # Controllers delay a status by as much.
     return Session(cluster)

@@ -22,8 +22,9 @@ COMPLETED = "service_completed_successfully"
 SERVER = {"healthcheck": {"test": ["CMD", "true"]}}
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster():
+    """One for each test, because a release costs more with each namespace of the earlier ones."""
     with Cluster() as made:
         made.add_nodes(1, pods=1000)
         yield made

@@ -441,7 +441,7 @@ def test_what_would_fail_only_later_is_refused_first(cluster, session, keys, mes
 
 
 def test_a_silent_node_holds_up_only_the_services_that_need_it(monkeypatch):
-    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.02)
+    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.1)
     with Cluster() as cluster:
         (lost,) = cluster.add_nodes(1)
         session = Session(cluster)
