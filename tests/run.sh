@@ -136,11 +136,11 @@ pytest() {
 
 prepare_lint() { get_programs actionlint cargo-deny; }
 lint_python() {
-    ruff check -q . &&
-        ruff format -q --check . &&
-        mypy -p knarr -p tools &&
-        lint-imports &&
-        mkdocs build
+    status=0
+    for check in 'ruff check -q .' 'ruff format -q --check .' 'mypy -p knarr -p tools' lint-imports 'mkdocs build'; do
+        $check || status=1
+    done
+    return $status
 }
 lint_other_languages() {
     cargo fmt --all --check &&
