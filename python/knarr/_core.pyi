@@ -49,10 +49,9 @@ class Store:
 
         member: how it takes part in a group of several members; None if it cannot. name: the node's name; address: the
         IP:PORT that it listens on and where the others reach it; tls: the files (ca, certificate, key), or None for no
-        encryption; legacy_tls (optional): such files for members that have none of `tls` yet, used while the
-        certificate exists; invitation: the result of `add_member` for this host; None for the first member and for an
-        existing one; addresses (optional): where the other members are now, by name. level: the feature level to use,
-        for tests of upgrades. checkpoint: the cluster's id, the member's, and an entry that the directory must hold.
+        encryption; invitation: the result of `add_member` for this host; None for the first member and for an existing
+        one; addresses (optional): where the other members are now, by name. level: the feature level to use, for tests
+        of upgrades. checkpoint: the cluster's id, the member's, and an entry that the directory must hold.
 
         A single member leads when this returns. One of several may have to wait for the others (`standing`). Raises
         OSError with one line if another process uses the store, or if it is damaged; the line names the file and

@@ -1,5 +1,5 @@
-"""Goal: a pod gets its node's topology labels, and stays off a node that lacks one of its features, however it comes to
-that node. Method: a server with its scheduler, and Node objects as old agents and kubelets write them."""
+"""Goal: a pod gets its node's topology labels, and stays off a node that lacks one of its features.
+Method: a server with its scheduler, and Node objects as kubelets write them."""
 
 import re
 from collections.abc import Iterator
@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 from knarr import Cluster
-from knarr.errors import Conflict, Forbidden, Invalid, StatusError
-from knarr.kits.api_level import KUBERNETES
+from knarr.errors import Forbidden, Invalid, StatusError
 from knarr.sdk.sync import SyncClient
 
 from tests.support.polling import eventually
@@ -16,27 +15,7 @@ from tests.support.polling import eventually
 Object = dict[str, Any]
 PODS, MERGE = "/api/v1/namespaces/default/pods", "application/strategic-merge-patch+json"
 TOPOLOGY = {"topology.kubernetes.io/zone": "z", "topology.kubernetes.io/region": "r"}
-OLD_AGENT = {"nodeInfo": {"kubeletVersion": "v1.34.2"}}
 CONTAINER = {"name": "c", "image": "i"}
-FROM_FILE = {"env": [{"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": "v", "path": "p", "key": "A"}}}]}
-SCRATCH = [{"name": "v", "emptyDir": {}}]
-
-
-def projected(**source: Object) -> Object:
-    return {"volumes": [{"name": "v", "projected": {"sources": [source]}}]}
-
-
-FEATURES = {
-    "ClusterTrustBundleProjection": projected(clusterTrustBundle={"name": "b", "path": "p"}),
-    "ContainerRestartRules": {"containers": [CONTAINER | {"restartPolicy": "Never"}]},
-    "EnvFiles": {"containers": [CONTAINER | FROM_FILE], "volumes": SCRATCH},
-    "HostnameOverride": {"hostnameOverride": "h"},
-    "ImageVolume": {"volumes": [{"name": "v", "image": {"reference": "i"}}]},
-    "PodCertificateRequest": projected(
-        podCertificate={"signerName": "a.b/c", "keyType": "ED25519", "credentialBundlePath": "p"}
-    ),
-    "UserNamespacesSupport": {"hostUsers": False},
-}
 
 
 @pytest.fixture(scope="module")
@@ -149,39 +128,15 @@ def test_a_pod_that_waits_for_its_volume_shows_the_chosen_node(api: SyncClient) 
     eventually(lambda: "nominatedNodeName" not in api.get("pod", pod)["status"])
 
 
-@pytest.mark.parametrize("feature", FEATURES)
-def test_a_pod_stays_off_an_old_agent_until_its_upgrade(api: SyncClient, feature: str) -> None:
-    node, spec = add_node(api, **OLD_AGENT), FEATURES[feature]
-    why = f'pod requires features {feature} which are not available on node "{node}"; upgrade that node'
-    with pytest.raises(Forbidden, match=why):
-        add_pod(api, nodeName=node, **spec)
-    unbound = add_pod(api, **spec)
-    with pytest.raises(Conflict, match=why):
-        bind(api, unbound, node)
-    pod = schedule_on(api, node, **spec)
-    eventually(lambda: "1 node(s) didn't match Pod's required features" in str(api.get("pod", pod)["status"]))
-    patch(api, f"/api/v1/nodes/{node}/status", status={"nodeInfo": {"kubeletVersion": f"v{KUBERNETES}"}})
-    wait_for_node(api, pod, node)
-
-
-def test_an_old_agent_gets_sidecars_but_no_debug_container_with_an_env_file(api: SyncClient) -> None:
-    node, sidecar = add_node(api, **OLD_AGENT), CONTAINER | {"name": "s", "restartPolicy": "Always"}
-    pod = schedule_on(api, node, initContainers=[sidecar], volumes=SCRATCH)
-    wait_for_node(api, pod, node)
-    with pytest.raises(Forbidden, match="requires features EnvFiles"):
-        patch(
-            api,
-            f"{PODS}/{pod}/ephemeralcontainers",
-            spec={"ephemeralContainers": [CONTAINER | FROM_FILE | {"name": "e"}]},
-        )
-
-
-def test_kubelets_and_hollow_nodes_are_not_taken_for_old_agents(cluster: Cluster, api: SyncClient) -> None:
-    kubelet, [hollow] = add_node(api, **OLD_AGENT, runtimeHandlers=[{"name": "runc"}]), cluster.add_nodes(1)
-    wait_for_node(api, schedule_on(api, kubelet, **FEATURES["ImageVolume"]), kubelet)
+def test_a_pod_is_scheduled_only_to_a_node_that_declares_its_features(cluster: Cluster, api: SyncClient) -> None:
+    plain, [hollow] = add_node(api), cluster.add_nodes(1)
     rules = [{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [1]}}]
     containers = [CONTAINER | {"restartPolicy": "Never", "restartPolicyRules": rules}]
     wait_for_node(api, schedule_on(api, hollow, containers=containers), hollow)
+    pod = schedule_on(api, plain, containers=containers)
+    eventually(lambda: "1 node(s) didn't match Pod's required features" in str(api.get("pod", pod)["status"]))
+    patch(api, f"/api/v1/nodes/{plain}/status", status={"declaredFeatures": ["RestartAllContainersOnContainerExits"]})
+    wait_for_node(api, pod, plain)
 
 
 def cpu(amount: str) -> Object:
@@ -189,21 +144,16 @@ def cpu(amount: str) -> Object:
 
 
 @pytest.mark.parametrize(
-    ("feature", "status", "change"),
+    ("feature", "change"),
     [
-        ("InPlacePodLevelResourcesVerticalScaling", {}, cpu("4")),
-        ("InPlacePodVerticalScalingInitContainers", {}, {"initContainers": [{"name": "init"} | cpu("2")]}),
-        ("InPlacePodLevelResourcesVerticalScaling", OLD_AGENT, {"containers": [{"name": "c"} | cpu("2")]}),
+        ("InPlacePodLevelResourcesVerticalScaling", cpu("4")),
+        ("InPlacePodVerticalScalingInitContainers", {"initContainers": [{"name": "init"} | cpu("2")]}),
     ],
 )
-def test_a_resize_needs_a_node_that_declares_it(api: SyncClient, feature: str, status: Object, change: Object) -> None:
-    node, container = add_node(api, **status), CONTAINER | cpu("1")
+def test_a_resize_needs_a_node_that_declares_it(api: SyncClient, feature: str, change: Object) -> None:
+    node, container = add_node(api), CONTAINER | cpu("1")
     pod = add_pod(api, nodeName=node, containers=[container], initContainers=[container | {"name": "init"}], **cpu("3"))
     with pytest.raises(Forbidden, match=f"pod update requires features {feature} which are not available on node"):
         patch(api, f"{PODS}/{pod}/resize", spec=change)
-    patch(
-        api,
-        f"/api/v1/nodes/{node}/status",
-        status={"declaredFeatures": [feature], "nodeInfo": {"kubeletVersion": f"v{KUBERNETES}"}},
-    )
+    patch(api, f"/api/v1/nodes/{node}/status", status={"declaredFeatures": [feature]})
     assert patch(api, f"{PODS}/{pod}/resize", spec=change)["metadata"]["generation"] == 2

@@ -8,8 +8,6 @@ from tests.tidy.test_leftovers import ROOT, texts
 
 ALLOWED = {
     "python/knarr/kits/api_level.py": "the one place",
-    "rust/knarr-pod/src/features.rs": "the version by which agents of earlier releases are recognized",
-    "tests/api/test_binding.py": "its test",
     "tests/clients/test_old_kubectl.py": "an earlier kubectl",
     "tests/programs/get.sh": "a kube-scheduler that need not be compiled",
 }

@@ -1,5 +1,4 @@
-"""NodeDeclaredFeatureValidator: refuses a resize that the pod's node cannot apply. It also refuses a pod that an old
-agent would start incorrectly."""
+"""NodeDeclaredFeatureValidator: refuses a resize that the pod's node cannot apply."""
 
 from knarr.declare import Plugin
 

@@ -20,10 +20,9 @@ RESERVED_NAMES_LEVEL: Final = 7
 """From this level on, an OIDC provider cannot give names that begin with `system:`."""
 _NAMESPACE, _NAME, _KEY = "kube-system", "knarr-upgrade", "countdown"
 _ADDRESS: Final = ("", "v1", "configmaps", _NAMESPACE, _NAME)
-#: The features that each level gives users. The levels that are not listed changed only the store's formats.
+#: The features that each level gives users. The levels that are not listed hold nothing back.
 _FEATURES: Final = {
-    5: ("the encryption of Secrets", "the rotation of keys", "the masters' own CA", "pods with hostUsers: false"),
-    6: ("the kinds and fields of Kubernetes that knarr 0.4 has added",),
+    5: ("the encryption of Secrets", "the rotation of keys", "the masters' own CA"),
     7: ("longer intervals of the nodes' Leases", "the rejection of OIDC tokens with system: names"),
 }
 

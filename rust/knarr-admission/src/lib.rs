@@ -9,7 +9,6 @@
 #![forbid(unsafe_code)]
 
 pub mod attributes;
-pub mod cel_extensions;
 pub mod conditions;
 pub mod config;
 pub mod matching;

@@ -92,13 +92,6 @@ pub struct EvalOutcome<'a> {
     pub surcharge: u64,
 }
 
-/// Whether an expression uses the list extensions or a field name in backticks. Older masters can compile neither.
-pub fn uses_extensions(source: &str) -> bool {
-    const FUNCTIONS: [&str; 7] = ["range", "slice", "reverse", "distinct", "flatten", "sort", "@sortByAssociatedKeys"];
-    parser::parse(source, Dialect::Standard, &mut Vec::new())
-        .is_some_and(|(ast, _)| ast.has_quoted_field || ast.calls_any(&FUNCTIONS))
-}
-
 impl Expression {
     /// Compiles an expression. The cost estimate takes its size limits from the first variable's type.
     pub fn compile(source: &str, variables: &[Variable]) -> std::result::Result<Self, Error> {

@@ -79,12 +79,12 @@ impl Drain {
     }
 
     /// Records a request for /readyz, and estimates how many nodes poll that path. An agent polls on the connection
-    /// that renews its Lease. Agents up to release 0.5 poll on an anonymous connection.
+    /// that renews its Lease.
     pub(crate) fn count_polling_nodes(&self, peer: &Peer) -> usize {
         if peer.certificate.is_node() {
             peer.counted_as_node.get_or_init(|| self.nodes.clone());
         }
-        self.node_count().max(peer.connection.anonymous_count())
+        self.node_count()
     }
 
     /// Counts the connection as a node if the request renewed a node Lease. If the connection is released, adds

@@ -422,10 +422,7 @@ impl ForwarderState {
     }
 
     async fn is_ready_on_shared_connection(&self, master: SocketAddr) -> bool {
-        // Do not use the shared connection for a master of release 0.5, which is recognized by its missing Lease
-        // interval. Such a master counts polling nodes only by their anonymous connections. With shared connections it
-        // would count no nodes, and let all of them poll every second.
-        let last = self.last_response(master).filter(|last| last.ready && last.lease_interval_seconds.is_some());
+        let last = self.last_response(master).filter(|last| last.ready);
         let (Some(probe), Some(member)) = (self.shared_probe.get(), last.and_then(|last| last.member)) else {
             return false;
         };

@@ -14,10 +14,9 @@ use crate::wire::reply::{self, Reply, text};
 pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
 /// A header of /readyz with the master's Raft group and member id, as ID/RECOVERIES/FOUNDED/MEMBER.
 pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
-/// A header of /readyz with the seconds between two renewals of a node's Lease. The header also signals that
-/// [`POLL_FACTOR`] accounts for the probes that nodes send on their authenticated connections.
+/// A header of /readyz with the seconds between two renewals of a node's Lease.
 pub const LEASE_INTERVAL: HeaderName = HeaderName::from_static("knarr-lease-interval");
-/// The largest poll factor while Leases have their usual interval. Agents of release 0.5 accept no larger one.
+/// The largest poll factor while Leases have their usual interval.
 pub(crate) const POLL_FACTOR_USUAL_MAX: u32 = 10;
 /// The largest poll factor. It limits how long a node stays with a frozen master, which gives the node no new pods.
 pub const POLL_FACTOR_MAX: u32 = 30;

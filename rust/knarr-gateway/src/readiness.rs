@@ -51,7 +51,7 @@ pub struct Readiness {
     pub poll_factor: u32,
     /// Whether the master is about to stop, but still serves.
     pub is_leaving: bool,
-    /// The Lease renewal interval that the master asks nodes to use. Releases up to 0.5 do not send it.
+    /// The Lease renewal interval that the master asks nodes to use.
     pub lease_interval_seconds: Option<u32>,
 }
 

@@ -32,7 +32,6 @@ const LEAVING: u16 = 1;
 struct Master {
     address: SocketAddr,
     code: Arc<AtomicU16>,
-    lease_interval: Arc<AtomicU32>,
     requests: Arc<AtomicU32>,
     stop: watch::Sender<bool>,
 }
@@ -46,10 +45,10 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
     let listener = listen::bind("127.0.0.1:0".parse().unwrap()).expect("a port");
     let address = listener.local_addr().expect("bound");
     let (code, stop) = (Arc::new(AtomicU16::new(200)), watch::Sender::new(false));
-    let (lease_interval, requests) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
-    let (answered, announced, counted) = (code.clone(), lease_interval.clone(), requests.clone());
+    let requests = Arc::new(AtomicU32::new(0));
+    let (answered, counted) = (code.clone(), requests.clone());
     let handler: listen::Handler = Arc::new(move |_, request| {
-        let (answered, seconds) = (answered.clone(), announced.load(Ordering::Relaxed));
+        let answered = answered.clone();
         counted.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
             let code = answered.load(Ordering::Relaxed);
@@ -58,7 +57,6 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
             }
             let health = health::Health::default();
             health.set("own", code == 200);
-            health.set_lease_interval(seconds);
             group.inspect(|group| health.set_group(group).expect("a header"));
             let mut reply = health.respond(request.uri().path(), &Default::default(), |_| true).expect("a health path");
             if code == LEAVING {
@@ -76,7 +74,7 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
         Duration::ZERO,
     );
     tokio::spawn(served);
-    Master { address, code, lease_interval, requests, stop }
+    Master { address, code, requests, stop }
 }
 
 /// A forwarder to these masters, and its address.
@@ -293,15 +291,11 @@ async fn until_it_rises(what: &str, count: &AtomicU32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn probes_share_a_connection_only_with_a_master_that_announces_a_lease_interval() {
+async fn probes_move_to_the_shared_connection() {
     let pki = Pki::new();
     let only = master_of(&pki, Some("a/0/0/1"));
     let (forwarder, _) = forwarder(&pki, None, &[&only]);
     let shared = share_connection(&forwarder, Arc::new(Some(1).into()));
-    until_it_rises("it has a connection of its own", &only.requests).await;
-    assert_eq!((shared.load(Ordering::Relaxed), forwarder.lease_interval_seconds()), (0, None));
-
-    only.lease_interval.store(30, Ordering::Relaxed);
     until_it_rises("it shares one", &shared).await;
     let requests = only.requests.load(Ordering::Relaxed);
     until_it_rises("it keeps sharing", &shared).await;
@@ -312,7 +306,6 @@ async fn probes_share_a_connection_only_with_a_master_that_announces_a_lease_int
 async fn probes_during_renewals(poll_factor: u32) -> u32 {
     let pki = Pki::new();
     let only = master_of(&pki, Some("a/0/0/1"));
-    only.lease_interval.store(30, Ordering::Relaxed);
     let (forwarder, _) = forwarder_with(&pki, None, &[&only], Timeouts::default());
     let probes = share_connection_with_factor(&forwarder, Arc::new(Some(1).into()), poll_factor);
     until("it shares a connection", || probes.load(Ordering::Relaxed) > 0).await;
@@ -341,7 +334,6 @@ async fn renewals_do_not_affect_the_probes_in_a_smaller_cluster() {
 async fn a_master_is_probed_again_once_the_renewals_end() {
     let pki = Pki::new();
     let only = master_of(&pki, Some("a/0/0/1"));
-    only.lease_interval.store(30, Ordering::Relaxed);
     let (forwarder, _) = forwarder(&pki, None, &[&only]);
     let probes = share_connection_with_factor(&forwarder, Arc::new(Some(1).into()), 30);
     until_it_rises("it shares a connection", &probes).await;
@@ -354,7 +346,6 @@ async fn a_failed_master_is_left_if_the_shared_connection_is_silent_or_leads_to_
     let pki = Pki::new();
     for responder in [None, Some(2)] {
         let (old, new) = (master_of(&pki, Some("a/0/0/1")), master_of(&pki, Some("a/0/0/2")));
-        old.lease_interval.store(10, Ordering::Relaxed);
         let (forwarder, _) = forwarder(&pki, None, &[&old]);
         let member = Arc::new(parking_lot::Mutex::new(Some(1)));
         until_it_rises("it shares a connection", &share_connection(&forwarder, member.clone())).await;

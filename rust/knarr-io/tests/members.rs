@@ -4,15 +4,17 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use knarr_base::MemberId;
 use knarr_io::{LocalStore, MembershipError, Options, members};
-use knarr_raft::{Checkpoint, Identity};
+use knarr_raft::{Checkpoint, Hello, Identity, Refusal};
 use knarr_store::{Compare, KeySpace, Standing, Store, StoreError, put};
+use prost::Message;
 
 /// A group of members, each with its own directory. The directories are deleted when the test ends.
 struct Group {
@@ -44,7 +46,6 @@ impl Group {
             name: format!("m{at}"),
             address: self.addresses[at],
             tls: None,
-            legacy_tls: None,
             invitation,
             addresses: self.moved.clone(),
         };
@@ -283,6 +284,20 @@ async fn a_saved_snapshot_and_a_lone_survivor_begin_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_older_than_the_last_release_is_refused() {
+    let group = Group::of(2, "old").await;
+    let cluster = group.any().unwrap().members().0.cluster;
+    let level = knarr_store::OLDEST_PEER_LEVEL - 1;
+    let hello = Hello { cluster, from: 3, to: 1, level, address: free_address().to_string() }.encode_to_vec();
+    let mut stream = TcpStream::connect(group.addresses[0]).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    stream.write_all(&[&(hello.len() as u32 + 1).to_le_bytes()[..], &[1], &hello].concat()).unwrap();
+    let mut frame = Vec::new();
+    stream.read_to_end(&mut frame).unwrap();
+    assert_eq!(Refusal::decode(&frame[5..]).unwrap(), Refusal::OLD_RELEASE);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn members_are_upgraded_one_by_one_and_go_back_until_the_upgrade_is_finished() {
     let mut group = Group::of(3, "level").await;
     let level = knarr_replica::LEVEL;
@@ -321,7 +336,7 @@ async fn members_are_upgraded_one_by_one_and_go_back_until_the_upgrade_is_finish
     group.settled().await;
     group.up().iter().find(|store| !store.standing().leads).unwrap().finish_upgrade().await.unwrap();
     until("the level has risen", || group.up().iter().all(|store| store.level() == level + 1)).await;
-    let refused = open(&mut group, 2, level).err().map(|error| error.to_string()).unwrap_or_default();
+    let refused = open(&mut group, 2, level).err().map_or_default(|error| error.to_string());
     assert!(refused.contains("start the newer version again"), "{refused}");
     open(&mut group, 2, level + 1).unwrap();
     group.settled().await;
@@ -423,7 +438,7 @@ async fn a_directory_that_lacks_its_checkpoint_is_refused() {
     drop(store);
     let error = |dir: &str, checkpoint| {
         let options = Options { checkpoint: Some(checkpoint), ..group.options(0, None) };
-        LocalStore::open(group.dir.join(dir), options).err().map(|error| error.to_string()).unwrap_or_default()
+        LocalStore::open(group.dir.join(dir), options).err().map_or_default(|error| error.to_string())
     };
     assert_eq!(error("0", known), "");
     assert!(error("earlier", known).contains("lost or rolled back"));

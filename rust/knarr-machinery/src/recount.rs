@@ -8,7 +8,7 @@ use bytes::Bytes;
 use knarr_base::User;
 use knarr_schema::ObjectQuery;
 use knarr_schema::admission::KindCounter;
-use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op, Record, Txn, counter_value};
+use knarr_store::{Cmp, Compare, KeySpace, Op, Record, Txn, counter_value};
 
 use crate::machinery::{Machinery, RecountProgress};
 use crate::registry::KindEntry;
@@ -21,8 +21,7 @@ const OBJECTS_PER_SECOND: usize = 1_000;
 
 /// Recounts the usage of the next few ResourceQuotas, starting where the previous call stopped. Call it once a second.
 pub(crate) async fn recount(machinery: &Machinery) {
-    let standing = machinery.store.standing();
-    if !standing.leads || standing.level < LEVEL_COUNTERS {
+    if !machinery.store.standing().leads {
         return;
     }
     let mut progress = machinery.recount.lock().clone();

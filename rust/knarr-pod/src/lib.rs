@@ -15,7 +15,7 @@ pub mod qos;
 mod references;
 pub mod resources;
 
-pub use features::{NodeFeatures, has_old_agent};
+pub use features::NodeFeatures;
 pub use placement::{NodeSelectorTerm, Placement, Requirement, Taint, Toleration, labels_of, taints_of};
 pub use ports::{HostPort, host_ports};
 pub use references::{ReferenceKind, refers_to, visit_references};

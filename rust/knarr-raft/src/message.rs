@@ -45,6 +45,7 @@ impl Refusal {
     pub const ANOTHER_CLUSTER: Self = Self { reason: 1 };
     pub const REMOVED: Self = Self { reason: 2 };
     pub const ANOTHER_MEMBER: Self = Self { reason: 3 };
+    pub const OLD_RELEASE: Self = Self { reason: 4 };
 }
 
 /// A part of a snapshot's file.

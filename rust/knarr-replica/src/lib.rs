@@ -21,11 +21,11 @@ pub use replica::{
 /// | level | brought                                                                                          |
 /// | ---   | ---                                                                                              |
 /// | 1     | levels                                                                                           |
-/// | 2     | [`knarr_store::LEVEL_UNCHANGED`]: comparisons of a range; [`knarr_store::LEVEL_COUNTERS`]: counters |
-/// | 3     | [`knarr_store::LEVEL_VERSIONS`]: stored objects say the version of their kind                    |
+/// | 2     | comparisons of a range; counters                                                                 |
+/// | 3     | stored objects say the version of their kind                                                     |
 /// | 4     | [`knarr_store::LEVEL_PACKED`]: snapshots contain old versions as they are packed in memory       |
 /// | 5     | masters have certificates of the Raft CA, and stop trusting the cluster's CA on the Raft port;    |
 /// |       | [`knarr_store::LEVEL_ENCRYPTION`]: Secrets may be encrypted                                      |
-/// | 6     | the kinds with this `feature_level`, and the fields in knarr-kinds' `feature_levels.rs`          |
+/// | 6     | the kinds and fields that release 0.4 added                                                      |
 /// | 7     | nodes may renew their Leases less often than every ten seconds                                   |
 pub const LEVEL: u32 = knarr_store::LEVEL_LATEST;

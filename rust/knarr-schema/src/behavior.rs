@@ -88,11 +88,6 @@ pub trait Behavior: Send + Sync {
     ) {
     }
 
-    /// Validates an object that [`Self::create_subresource`] has changed.
-    fn validate_parent(&self, _cluster: &dyn Cluster, _object: &Value) -> Result<(), Refusal> {
-        Ok(())
-    }
-
     /// Allocates the cluster-wide values that an object needs. `old` is the stored object on an update. `subresource`
     /// is empty for a write to the object itself.
     fn allocate(

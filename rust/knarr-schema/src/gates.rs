@@ -198,3 +198,37 @@ fn build_nodes(fields: &[GatedField], types: &TypeTable, id: TypeId, enclosing: 
     enclosing.pop();
     nodes
 }
+
+#[cfg(test)]
+mod tests {
+    use knarr_value::value;
+
+    use super::*;
+
+    #[test]
+    fn fields_are_held_back_until_their_level_unless_they_are_stored() {
+        const SPEC: &str = "io.k8s.api.core.v1.PodSpec";
+        let fields = [
+            GatedField::below_level(8, SPEC, "hostname", Action::Reject),
+            GatedField::below_level(8, SPEC, "subdomain", Action::Drop),
+            GatedField::below_level(8, SPEC, "priority", Action::RejectValue("0")).when(Value::is_zero),
+        ];
+        let types = TypeTable::load(include_bytes!("../../../python/knarr/api/_tables/types.json.zz")).unwrap();
+        let gates = Gates::build(&fields, &types, types.id("io.k8s.api.core.v1.Pod").unwrap());
+        let enforce = |level, mut pod: Value, old| {
+            let rejected = gates.enforce(level, &mut pod, old).len();
+            (rejected, pod.get("spec").cloned().unwrap())
+        };
+        let spec = value!({"hostname": "h", "subdomain": "s", "priority": 0});
+        let pod = value!({"spec": (spec.clone())});
+        assert_eq!(enforce(7, pod.clone(), None), (2, value!({"hostname": "h", "priority": 0})));
+        assert_eq!(enforce(7, value!({"spec": {"priority": 1}}), None), (0, value!({"priority": 1})));
+        assert_eq!(enforce(7, pod.clone(), Some(&pod)), (0, spec.clone()));
+        assert_eq!(enforce(8, pod.clone(), None), (0, spec));
+
+        // A workload that was stored with a gated field must still get its pods.
+        let owner = value!({"apiVersion": "apps/v1", "controller": true});
+        let owned = value!({"metadata": {"ownerReferences": [owner]}, "spec": {"hostname": "h", "priority": 1}});
+        assert_eq!(enforce(7, owned, None), (0, value!({"priority": 1})));
+    }
+}

@@ -33,7 +33,7 @@ pub use snapshot::{JobRunner, SnapshotPin, run_sequentially};
 pub use space::counter_value;
 pub use store::Store;
 pub use types::{
-    Change, Cmp, Compare, KeySpace, LEVEL_COUNTERS, LEVEL_ENCRYPTION, LEVEL_LATEST, LEVEL_PACKED, LEVEL_UNCHANGED,
-    LEVEL_VERSIONS, Lease, Op, OpResult, Page, Record, Sink, Standing, StoreError, Txn, TxnOutcome, Usage, Visit,
+    Change, Cmp, Compare, KeySpace, LEVEL_ENCRYPTION, LEVEL_LATEST, LEVEL_PACKED, Lease, OLDEST_PEER_LEVEL, Op,
+    OpResult, Page, Record, Sink, Standing, StoreError, Txn, TxnOutcome, Usage, Visit,
 };
 pub use wire::Malformed;

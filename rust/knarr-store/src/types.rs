@@ -83,29 +83,23 @@ pub enum Compare {
     /// Compares the lease.
     Lease { key: Bytes, op: Cmp, lease: u64 },
     /// True if no key from `from` to `to` (exclusive; empty: to the end) was written or deleted after revision `since`.
-    /// False if history after `since` is compacted, because the answer is then unknown. Requires feature level
-    /// [`LEVEL_UNCHANGED`].
+    /// False if history after `since` is compacted, because the answer is then unknown.
     Unchanged { from: Bytes, to: Bytes, since: Revision },
-    /// True if the counter at `key` plus `add` is at most `max`; see [`Op::Add`]. Requires feature level
-    /// [`LEVEL_COUNTERS`].
+    /// True if the counter at `key` plus `add` is at most `max`; see [`Op::Add`].
     CounterFits { key: Bytes, add: i64, max: i64 },
     /// Fences a transaction to the leader of `term`. If its log entry has another term, nothing happens and the result
     /// is [`StoreError::Superseded`]. So a deposed leader cannot write concurrently with its successor.
     Term { term: Term },
 }
 
-/// The feature level that added [`Compare::Unchanged`].
-pub const LEVEL_UNCHANGED: u32 = 2;
-/// The feature level that added [`Compare::CounterFits`] and [`Op::Add`].
-pub const LEVEL_COUNTERS: u32 = 2;
-/// The feature level that added the version to the header of a stored object (`knarr_value::stored`).
-pub const LEVEL_VERSIONS: u32 = 3;
 /// The feature level that added packed versions to snapshots.
 pub const LEVEL_PACKED: u32 = 4;
 /// The feature level that added encrypted values (`knarr-encryption`).
 pub const LEVEL_ENCRYPTION: u32 = 5;
 /// The highest feature level that this build understands. `knarr_replica::LEVEL` lists what each level added.
 pub const LEVEL_LATEST: u32 = 7;
+/// The feature level of the last release. A member that supports less is refused, whatever level the data has.
+pub const OLDEST_PEER_LEVEL: u32 = 7;
 
 /// An operation of a transaction. A range starts at `from` and ends before `to`. If `to` is None, the range is the
 /// single key `from`. If `to` is empty, the range has no upper bound.
@@ -114,8 +108,7 @@ pub enum Op {
     /// Writes a key.
     Put { key: Bytes, value: Bytes, lease: u64 },
     /// Adds to a counter: a key whose value is a decimal number; a missing key counts as 0. Concurrent additions do not
-    /// conflict, and with [`Compare::CounterFits`] they never exceed a limit. Requires feature level
-    /// [`LEVEL_COUNTERS`].
+    /// conflict, and with [`Compare::CounterFits`] they never exceed a limit.
     Add { key: Bytes, add: i64 },
     /// Deletes the keys of a range.
     Delete { from: Bytes, to: Option<Bytes> },

@@ -64,9 +64,12 @@ def test_kill_9_after_every_step_loses_nothing(tmp_path: Path) -> None:
 
 @pytest.fixture
 def group(tmp_path: Path) -> Iterator[list[Member]]:
-    """Three masters; the first has the feature level of release 0.2."""
+    """Three masters with data of release 0.2."""
     port = free_port("127.0.0.1")
-    members = [Member(tmp_path / "m0", f"127.0.0.1:{port}").start(4)]
+    founder = Member(tmp_path / "m0", f"127.0.0.1:{port}").start(4)
+    founder.store.raise_level()
+    founder.stop()
+    members = [founder.start()]
     try:
         for number in (1, 2):
             name, address = f"m{number}", f"127.0.0.1:{port + number}"
@@ -83,9 +86,6 @@ def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
     fill(first)
     with pytest.raises(Conflict, match="`knarr upgrade finish`"):
         second.manager.enable()
-    first.stop()
-    first.start()
-    # The second master reports the first one's old level until it notices the restart.
     eventually(lambda: {each["level"] for each in second.store.members()[1]} == {_core.FEATURE_LEVEL})
     eventually(lambda: second.store.standing()["serves"])
     second.store.finish_upgrade()

@@ -17,7 +17,7 @@ from knarr.status import upgrade_status
 from tests.support.clusters import eventually, free_port
 from tests.unit.apiserver.test_feature_level import server_of
 
-LATEST = _core.FEATURE_LEVEL
+LATEST = _core.FEATURE_LEVEL + 1  # The server poses as the next release, because older members are refused.
 DAY = 24 * 3600
 
 
@@ -61,7 +61,8 @@ def days_left(store: _core.Store, local: Local) -> float:
 
 
 @pytest.fixture
-def single(tmp_path: Path) -> Master:
+def single(tmp_path: Path, monkeypatch) -> Master:
+    monkeypatch.setattr(_core, "FEATURE_LEVEL", LATEST)
     master = Master(tmp_path / "a")
     master.start(LATEST - 1).close()
     return master

@@ -129,8 +129,6 @@ pub const ACCUMULATOR: &str = "@result";
 #[derive(Clone, Debug, Default)]
 pub struct Ast {
     nodes: Vec<(Node, u32)>,
-    /// Whether the source has a field name in backticks.
-    pub has_quoted_field: bool,
 }
 
 impl Ast {
@@ -172,12 +170,6 @@ impl Ast {
     /// Whether the expression contains an identifier with this name, even one that refers to a macro's variable.
     pub fn has_identifier(&self, name: &str) -> bool {
         self.nodes.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
-    }
-
-    pub fn calls_any(&self, names: &[&str]) -> bool {
-        self.nodes
-            .iter()
-            .any(|(node, _)| matches!(node, Node::Call { function, .. } if names.contains(&function.as_str())))
     }
 
     /// Returns each `field` for which the expression contains `variable.field`.

@@ -310,7 +310,6 @@ impl Parser<'_> {
     /// Consumes an identifier, or a name in backticks.
     fn parse_field_name(&mut self) -> String {
         let token = self.advance();
-        self.ast.has_quoted_field |= token.kind == TokenKind::Escaped;
         self.text(token).trim_matches('`').to_owned()
     }
 

@@ -183,11 +183,6 @@ impl Connection {
         self.task.get_or_init(|| task);
     }
 
-    /// Counts the listener's anonymous connections, except those beyond their address's limit.
-    pub(crate) fn anonymous_count(&self) -> usize {
-        self.all.0.lock().open[EvictionRank::Anonymous as usize].len()
-    }
-
     pub(crate) fn is_authenticated(&self) -> bool {
         self.owner.get().is_some()
     }

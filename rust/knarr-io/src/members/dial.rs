@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
 use super::frame::{self, Stream};
-use super::tls::Connection;
+use super::tls::{self, Connection};
 use super::{TransportContext, TransportEvent};
 
 /// The timeout for establishing a connection, including the certificates' check.
@@ -28,7 +28,7 @@ const PIECE_BYTES: usize = 1 << 20;
 
 async fn dial(context: &TransportContext, to: MemberId, address: &str) -> std::io::Result<Connection> {
     let open = async {
-        let Connection { mut stream, trust } = context.credentials.connect(address).await?;
+        let Connection { mut stream, trust } = tls::connect(context.tls.as_ref(), address).await?;
         let cluster = context.membership.read().cluster;
         let (from, address) = (context.member.0, context.address.clone());
         let hello = Hello { cluster, from, to: to.0, level: context.level, address };
@@ -128,6 +128,7 @@ fn close_reason(refusal: Option<Refusal>) -> &'static str {
         Some(Refusal::ANOTHER_CLUSTER) => "the peer belongs to another cluster",
         Some(Refusal::REMOVED) => "this member was removed from the group",
         Some(Refusal::ANOTHER_MEMBER) => "another member has that address, or a copy of this member is connected",
+        Some(Refusal::OLD_RELEASE) => "the peer runs a release that cannot work with this older one",
         _ => "the connection was closed",
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use knarr_base::{BoxFuture, MemberId};
 use knarr_raft::{Hello, Refusal, SnapshotPiece, SnapshotReceiver};
+use knarr_store::OLDEST_PEER_LEVEL;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::io::AsyncWriteExt;
@@ -15,7 +16,7 @@ use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use super::frame::{self, Stream};
-use super::tls::Connection;
+use super::tls::{self, Connection};
 use super::{TransportContext, TransportEvent};
 
 /// The timeout for a caller to identify itself.
@@ -72,13 +73,20 @@ fn register_connection(open: &OpenConnections, from: MemberId, address: &str) ->
     true
 }
 
+/// Logs the refusal of a member only once, because the member calls again twice a second.
+fn log_old_member(context: &TransportContext, member: MemberId, address: &str) {
+    if context.old_members.lock().insert(member) {
+        tracing::error!(address, "refused a master that is older than knarr 0.6: upgrade all masters to 0.6 first");
+    }
+}
+
 /// Authenticates the caller and counts the connection.
 async fn handshake(
     context: &TransportContext,
     open: &OpenConnections,
     stream: TcpStream,
 ) -> std::io::Result<(Connection, MemberId)> {
-    let Connection { mut stream, trust } = context.credentials.accept(stream).await?;
+    let Connection { mut stream, trust } = tls::accept(context.tls.as_ref(), stream).await?;
     let (kind, body) = frame::read(&mut stream).await?;
     let hello = Hello::decode(body).map_err(std::io::Error::other)?;
     if kind != frame::HELLO {
@@ -93,6 +101,9 @@ async fn handshake(
             Some(Refusal::ANOTHER_MEMBER)
         } else if membership.was_removed(from) {
             Some(Refusal::REMOVED)
+        } else if hello.level < OLDEST_PEER_LEVEL {
+            log_old_member(context, from, &hello.address);
+            Some(Refusal::OLD_RELEASE)
         } else {
             (!register_connection(open, from, &hello.address)).then_some(Refusal::ANOTHER_MEMBER)
         }

@@ -19,7 +19,7 @@ mod frame;
 mod listen;
 mod tls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -28,7 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use knarr_base::{File, MemberId, Net};
 use knarr_raft::{Change, Identity, Member, Membership, ReceivedSnapshot};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
@@ -36,7 +36,6 @@ use tokio::task::unconstrained;
 use crate::system::event_loop::{EventLoop, OwnedRuntime};
 
 pub(crate) use addresses::AddressOverrides;
-pub(crate) use tls::Credentials;
 pub use tls::{TlsError, TlsFiles};
 
 /// How many messages to one member may wait for its connection; further ones are dropped.
@@ -68,9 +67,6 @@ pub struct Options {
     pub address: SocketAddr,
     /// The certificates of the cluster's members; None: no encryption, for a trusted network.
     pub tls: Option<TlsFiles>,
-    /// The legacy certificate and CA, for peers that have no current certificate yet. They are used only while the
-    /// certificate's file exists.
-    pub legacy_tls: Option<TlsFiles>,
     /// The identity that an existing group has assigned to this joining member. None creates a new group.
     pub invitation: Option<Identity>,
     /// The current addresses of other members, by name. Needed only if most members change their addresses at once.
@@ -107,7 +103,9 @@ pub(crate) struct TransportContext {
     pub address: String,
     pub level: u32,
     pub membership: RwLock<Membership>,
-    pub credentials: Credentials,
+    pub tls: Option<TlsFiles>,
+    /// The members that were refused because of their release.
+    pub old_members: Mutex<BTreeSet<MemberId>>,
     pub disk: Arc<dyn knarr_base::Disk>,
     pub inbox: TransportEventHandler,
 }

@@ -1,10 +1,6 @@
 //! Mutual TLS between members. The certificate files are read for each new connection, so renewed certificates apply at
 //! once. That is cheap, because new connections are rare. Removing a CA from the CA file ends every connection that was
 //! opened while the file contained that CA.
-//!
-//! A member may have a second, legacy certificate from another CA, for peers that have no current one yet. The legacy
-//! certificate and its CA are used only while the certificate's file exists. Deleting the file also closes the
-//! connections that were made with that certificate (docs/maintainers/decisions/0023-raft-ca.md).
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -22,13 +18,9 @@ use super::frame::Stream;
 
 /// The organization in a member's certificate; certificates of nodes and users never have it.
 const MEMBER_ORGANIZATION: &str = "knarr:masters";
-/// A caller offers this ALPN protocol to ask for the current certificate instead of the legacy one. Members of feature
-/// level 4 offer no protocol.
-const CURRENT_PROTOCOL: &[u8] = b"knarr-raft";
-/// How often a connection that was made with a legacy certificate checks that the file still exists.
-const LEGACY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-/// How often a connection with a current certificate rereads the CA file.
+/// A caller offers this ALPN protocol. Without it, a member of release 0.6 may present a certificate of the cluster's CA.
+const PROTOCOL: &[u8] = b"knarr-raft";
+/// How often a connection rereads the CA file.
 const CA_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// PEM files: the members' CA, this member's certificate and its key.
@@ -121,8 +113,6 @@ pub enum PeerTrust {
     Permanent,
     /// The peer is trusted while this file contains all of these CAs.
     Authorities(PathBuf, Vec<CertificateDer<'static>>),
-    /// The peer is trusted while this legacy certificate exists.
-    Legacy(PathBuf),
 }
 
 /// The certificates in a file; None if it is unusable or has none.
@@ -146,11 +136,6 @@ impl PeerTrust {
                     tokio::time::sleep(CA_CHECK_INTERVAL).await;
                 }
             }
-            Self::Legacy(certificate) => {
-                while certificate.exists() {
-                    tokio::time::sleep(LEGACY_CHECK_INTERVAL).await;
-                }
-            }
         }
     }
 
@@ -163,69 +148,28 @@ impl PeerTrust {
     }
 }
 
-/// The certificates that this member uses for outgoing and incoming connections.
-pub struct Credentials {
-    /// The current certificates; None disables TLS.
-    pub current: Option<TlsFiles>,
-    pub legacy: Option<TlsFiles>,
-}
-
-impl Credentials {
-    fn legacy(&self) -> Option<&TlsFiles> {
-        self.legacy.as_ref().filter(|files| files.certificate.exists())
-    }
-
-    /// Connects to `address`. If the peer has only a legacy certificate, retries with our own legacy certificate.
-    pub async fn connect(&self, address: &str) -> std::io::Result<Connection> {
-        let stream = connect_tcp(address).await?;
-        let Some(current) = &self.current else {
-            return Ok(Connection { stream: Box::new(stream), trust: PeerTrust::Permanent });
-        };
-        let trust = PeerTrust::from_files(current);
-        let mut config = current.client_config()?;
-        config.alpn_protocols = vec![CURRENT_PROTOCOL.to_vec()];
-        let error = match connect_tls(config, address, stream).await {
-            Ok(stream) => return Ok(Connection { stream, trust }),
-            Err(error) => error,
-        };
-        let Some(legacy) = self.legacy().filter(|_| is_certificate_error(&error)) else { return Err(error) };
-        let stream = connect_tls(legacy.client_config()?, address, connect_tcp(address).await?).await?;
-        Ok(Connection { stream, trust: PeerTrust::Legacy(legacy.certificate.clone()) })
-    }
-
-    /// Accepts a connection, and performs the TLS handshake if TLS is enabled.
-    pub async fn accept(&self, stream: TcpStream) -> std::io::Result<Connection> {
-        let Some(current) = &self.current else {
-            return Ok(Connection { stream: Box::new(stream), trust: PeerTrust::Permanent });
-        };
-        let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let has_current =
-            handshake.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == CURRENT_PROTOCOL));
-        let (files, trust) = match self.legacy().filter(|_| !has_current) {
-            Some(legacy) => (legacy, PeerTrust::Legacy(legacy.certificate.clone())),
-            None => (current, PeerTrust::from_files(current)),
-        };
-        let stream = handshake.into_stream(Arc::new(files.server_config()?)).await?;
-        require_member_certificate(stream.get_ref().1.peer_certificates())?;
-        Ok(Connection { stream: Box::new(stream), trust })
-    }
-}
-
-async fn connect_tcp(address: &str) -> std::io::Result<TcpStream> {
+/// Connects to `address`. Without `tls`, the connection is not encrypted.
+pub async fn connect(tls: Option<&TlsFiles>, address: &str) -> std::io::Result<Connection> {
     let stream = TcpStream::connect(address).await?;
     super::configure_socket(&stream)?;
-    Ok(stream)
-}
-
-async fn connect_tls(config: ClientConfig, address: &str, stream: TcpStream) -> std::io::Result<Box<dyn Stream>> {
+    let Some(files) = tls else { return Ok(Connection { stream: Box::new(stream), trust: PeerTrust::Permanent }) };
+    let trust = PeerTrust::from_files(files);
+    let mut config = files.client_config()?;
+    config.alpn_protocols = vec![PROTOCOL.to_vec()];
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(|error| TlsError(error.to_string()))?;
     let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
     require_member_certificate(stream.get_ref().1.peer_certificates())?;
-    Ok(Box::new(stream))
+    Ok(Connection { stream: Box::new(stream), trust })
 }
 
-/// Whether a handshake failed because of the peer's certificate.
-fn is_certificate_error(error: &std::io::Error) -> bool {
-    matches!(error.get_ref().and_then(|cause| cause.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)))
+/// Accepts a connection, and performs the TLS handshake if there is `tls`.
+pub async fn accept(tls: Option<&TlsFiles>, stream: TcpStream) -> std::io::Result<Connection> {
+    let Some(files) = tls else { return Ok(Connection { stream: Box::new(stream), trust: PeerTrust::Permanent }) };
+    // Wait for the caller's greeting, so that a port scan does not make this thread read the files.
+    let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    let trust = PeerTrust::from_files(files);
+    let stream = handshake.into_stream(Arc::new(files.server_config()?)).await?;
+    require_member_certificate(stream.get_ref().1.peer_certificates())?;
+    Ok(Connection { stream: Box::new(stream), trust })
 }

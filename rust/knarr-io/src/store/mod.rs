@@ -373,7 +373,8 @@ fn start_transport(
         address: member.address.to_string(),
         level,
         membership: parking_lot::RwLock::new(replica.membership().clone()),
-        credentials: members::Credentials { current: member.tls.clone(), legacy: member.legacy_tls.clone() },
+        tls: member.tls.clone(),
+        old_members: parking_lot::Mutex::default(),
         disk: shared.disk.clone(),
         inbox: Arc::new(move |input| {
             if let Some(shared) = inbox.upgrade() {

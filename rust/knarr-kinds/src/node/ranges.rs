@@ -12,7 +12,7 @@
 //!
 //! Ranges come from the configured pod network, and then from networks that were added to the running cluster. The
 //! added networks are in an annotation of the namespace kube-system, where the agents read them too. IPv6 networks have
-//! their own annotation, because release 0.4 would drop them when it rewrites the IPv4 annotation.
+//! their own annotation.
 //!
 //! Once a Node's agent reports IPv6 support, the server appends an IPv6 range to the Node's IPv4 range. Assigned ranges
 //! change in no other way, and a client may not append the range itself.

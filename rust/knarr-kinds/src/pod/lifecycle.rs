@@ -1,7 +1,6 @@
 //! Graceful deletion of pods, and Bindings, which set a pod's node.
 
 use knarr_base::WallTime;
-use knarr_pod::NodeFeatures;
 use knarr_schema::behavior::{Behavior, Cluster, Refusal};
 use knarr_schema::error::quote;
 use knarr_schema::path::Path;
@@ -12,7 +11,6 @@ use knarr_schema::{FieldError, metadata};
 use knarr_value::{Map, Str, TypeTable, Value, value};
 
 use super::annotations::validate_annotations_at;
-use crate::node_features::old_agent_objection;
 
 /// The labels that a pod gets from its node.
 const TOPOLOGY_LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
@@ -33,17 +31,6 @@ impl Behavior for PodBehavior {
             let labels = cluster.labels("nodes", node, &TOPOLOGY_LABELS);
             merge_metadata(new, "labels", labels.into_iter().map(|(key, value)| (key, value.into())));
         }
-    }
-
-    /// Refuses a binding if the pod needs a feature that the node's old agent lacks. The Node is parsed only if the pod
-    /// needs at least one feature.
-    fn validate_parent(&self, cluster: &dyn Cluster, pod: &Value) -> Result<(), Refusal> {
-        let required = pod.get("spec").map(NodeFeatures::required_to_run).unwrap_or_default();
-        if required.is_empty() {
-            return Ok(());
-        }
-        let node = cluster.object("nodes", pod.str_at(&["spec", "nodeName"]));
-        node.and_then(|node| old_agent_objection(required, &node)).map_or(Ok(()), |why| Err(Refusal::Conflict(why)))
     }
 
     /// Chooses the grace period, like CheckGracefulDelete. An unscheduled or finished pod gets none.

@@ -142,7 +142,7 @@ pub(crate) async fn create_object(
         if let Some((replica, admission_reads)) = replica {
             replica.remember(machinery, request, (&new, &stored), &state.identity, admission_reads);
         }
-        let extra = allocate::claim_ops(machinery, claims).and(counted);
+        let extra = allocate::claim_ops(claims).and(counted);
         let mut new = keep_if_needed(request, new, &stored);
         let (stored, committed) =
             machinery.put(entry, &key, Revision(0), (new.as_mut(), stored), &reads, extra).await?;

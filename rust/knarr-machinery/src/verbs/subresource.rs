@@ -180,7 +180,6 @@ impl Machinery {
             let mut object = object::decode_record(entry, &record)?;
             behavior
                 .create_subresource(subresource, body, &mut object, &self.types, self.clock.wall())
-                .and_then(|()| behavior.validate_parent(self, &object))
                 .map_err(refuse)?;
             if dry_run {
                 return Ok(());

@@ -255,7 +255,7 @@ async fn try_update(
     if options.dry_run {
         return Ok(AttemptOutcome::Unwritten(update_result(stored, Some(new), record.mod_revision)));
     }
-    let extra = allocate::claim_ops(machinery, claims).and(counted);
+    let extra = allocate::claim_ops(claims).and(counted);
     drop(old);
     let mut new = commit::keep_if_needed(request, new, &stored);
     let (stored, committed) =

@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 
-use knarr_admission::{cel_extensions, param_access};
+use knarr_admission::param_access;
 use knarr_base::{Revision, User};
 use knarr_schema::admission::Operation;
-use knarr_schema::gates::NEEDS_UPGRADE;
-use knarr_schema::path::Path;
 use knarr_schema::{AdmissionRequest, CompiledKind, Denial, FieldError, HookSteps, ObjectQuery, Pass};
-use knarr_store::LEVEL_UNCHANGED;
 use knarr_value::{Str, Value};
 
 use crate::admission_context::AdmissionContext;
@@ -19,9 +16,6 @@ use crate::request::{Request, Verb};
 use crate::status::{Cause, Status};
 use crate::write::commit::{PluginInputs, ReadSet, invalid_object_status};
 use crate::write::meta;
-
-/// From this feature level on, all masters can compile the CEL extensions that `cel_extensions` detects.
-const LEVEL_CEL_EXTENSIONS: u32 = 6;
 
 /// Caches a request's hook results, so that a retry calls a hook again only if its input has changed.
 #[derive(Default)]
@@ -210,17 +204,11 @@ impl Machinery {
             let object = self.parsed.get(entry, key, record)?;
             found.push((ObjectQuery::new(&wanted.group, &wanted.resource, namespace, name), Some(object)));
         }
-        if self.store.standing().level >= LEVEL_UNCHANGED {
-            reads.ranges.push((from, to, revision));
-        } else {
-            // Until all members can compare ranges, compare each key instead. That misses newly created objects.
-            reads.keys.extend(records.into_iter().map(|(key, record)| (key, record.mod_revision)));
-        }
+        reads.ranges.push((from, to, revision));
         Ok(())
     }
 
-    /// Rejects a validated write in three cases: it escalates privileges, it names policy parameters that the user
-    /// cannot read, or it has expressions that some masters cannot compile.
+    /// Rejects a validated write that escalates privileges, or names policy parameters that the user cannot read.
     pub(crate) fn check_escalation(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
         let (user, kind) = (&request.user, &request.kind.compiled);
         self.guard.get().map_or(Ok(()), |guard| guard.may_write(request, new, old))?;
@@ -228,12 +216,6 @@ impl Machinery {
             return Ok(());
         }
         let refused = param_access::check_param_access(&kind.kind, new, old, user, &AdmissionContext(self));
-        let refused = refused.or_else(|| {
-            let find = |object: &Value| cel_extensions::find_use(object, &Path::ROOT);
-            let is_held_back = self.store.standing().level < LEVEL_CEL_EXTENSIONS && old.and_then(find).is_none();
-            let path = is_held_back.then_some(new).and_then(find)?;
-            Some(FieldError::forbidden(path, format!("CEL's list extensions and names in backticks {NEEDS_UPGRADE}")))
-        });
         refused.map_or(Ok(()), |error| Err(invalid_object_status(&request.kind, meta::name(new), &[error])))
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_schema::behavior::{AllocationChanges, Cluster};
-use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op};
+use knarr_store::{Cmp, Compare, KeySpace, Op};
 use knarr_value::{Str, Value, stored};
 
 use crate::machinery::Machinery;
@@ -82,18 +82,18 @@ pub(crate) fn allocate(
 /// Returns the operations that release the values of a stored object when it is removed.
 pub(crate) fn release_ops(machinery: &Machinery, request: &Request, stored: &Value) -> ExtraOps {
     let claims = request.kind.compiled.behavior().map(|behavior| behavior.release(machinery, stored));
-    claim_ops(machinery, claims.unwrap_or_default())
+    claim_ops(claims.unwrap_or_default())
 }
 
 /// Converts allocations and releases to the comparisons and operations of a transaction.
-pub(crate) fn claim_ops(machinery: &Machinery, claims: AllocationChanges) -> ExtraOps {
+pub(crate) fn claim_ops(claims: AllocationChanges) -> ExtraOps {
     let holder = Bytes::from(claims.holder);
     let mut extra = ExtraOps::default();
     for key in claims.take.iter().map(|claim| allocation_key(claim)) {
         extra.compare.push(Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision: Revision(0) });
         extra.ops.push(Op::Put { key, value: holder.clone(), lease: 0 });
     }
-    for count in claims.counts.into_iter().filter(|_| machinery.store.standing().level >= LEVEL_COUNTERS) {
+    for count in claims.counts {
         let key = allocation_key(&count.counter);
         extra.compare.push(Compare::CounterFits { key: key.clone(), add: count.amount, max: count.max });
         extra.ops.push(Op::Add { key, add: count.amount });

@@ -10,8 +10,8 @@ use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_base::{Revision, Term};
 use knarr_schema::behavior::Refusal;
 use knarr_schema::{FieldError, ObjectQuery};
-use knarr_store::{Cmp, Compare, KeySpace, LEVEL_VERSIONS, Op, OpResult, Record, StoreError, Txn};
-use knarr_value::{Str, Value, stored};
+use knarr_store::{Cmp, Compare, KeySpace, Op, OpResult, Record, StoreError, Txn};
+use knarr_value::{Value, stored};
 
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
@@ -194,8 +194,6 @@ impl Machinery {
 
     /// Encodes an object of version `entry` for the store. Fails if the conversion webhook fails.
     pub(crate) async fn to_stored(&self, entry: &KindEntry, value: &Value) -> Result<Bytes, Status> {
-        let written = self.store.standing().level >= LEVEL_VERSIONS;
-        let version = |kind: &KindEntry| if written { kind.compiled.schema_tag().clone() } else { Str::default() };
         if let Some(custom) = &entry.compiled.custom {
             let value = match entry.custom_kind_with_webhook() {
                 Some(custom) if !custom.is_storage_version() => {
@@ -203,17 +201,21 @@ impl Machinery {
                 }
                 _ => custom.to_stored(value),
             };
-            return Ok(Bytes::from(stored::from_value(&version(entry), &value, &entry.selectable_fields(&value))));
+            return Ok(Bytes::from(stored::from_value(
+                entry.compiled.schema_tag(),
+                &value,
+                &entry.selectable_fields(&value),
+            )));
         }
         Ok(Bytes::from(match &entry.compiled.storage {
-            None => stored::from_value(&version(entry), value, &entry.selectable_fields(value)),
+            None => stored::from_value(entry.compiled.schema_tag(), value, &entry.selectable_fields(value)),
             Some(storage) => match self.registry().find_storage_version(&storage.group, &storage.plural) {
                 Some(stored) => {
                     let value = versions::to_stored(&entry.compiled, value, &stored.compiled);
-                    stored::from_value(&version(stored), &value, &stored.selectable_fields(&value))
+                    stored::from_value(stored.compiled.schema_tag(), &value, &stored.selectable_fields(&value))
                 }
                 // The storage version is not served, so store the object without converting it.
-                None => stored::from_value(&version(entry), value, &[]),
+                None => stored::from_value(entry.compiled.schema_tag(), value, &[]),
             },
         }))
     }

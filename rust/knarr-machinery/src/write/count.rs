@@ -10,7 +10,7 @@ use knarr_base::limits::TXN_OPS_MAX;
 use knarr_base::{Revision, User};
 use knarr_schema::admission::{CounterContribution, ExceededLimit, KindCounter, Operation, Plugin, Reads as Found};
 use knarr_schema::{AdmissionRequest, ObjectQuery, Pass, metadata};
-use knarr_store::{Cmp, Compare, LEVEL_COUNTERS, Op, Record, counter_value};
+use knarr_store::{Cmp, Compare, Op, Record, counter_value};
 use knarr_value::Value;
 
 use crate::encode::object;
@@ -124,7 +124,7 @@ impl Machinery {
                 });
                 continue;
             }
-            if let Some(sibling) = sibling.filter(|_| self.store.standing().level >= LEVEL_COUNTERS) {
+            if let Some(sibling) = sibling {
                 // Split the remaining headroom: until the commit, the sibling counter may grow by `part`, and this
                 // counter by the rest.
                 let part = shared.min((effective_max - sum) / 2);
@@ -137,10 +137,9 @@ impl Machinery {
             }
             let too_many =
                 freed > 0 && released.as_ref().is_some_and(|released| released.pods.len() > RELEASED_POD_COMPARES_MAX);
-            let can_add = is_initialized && !too_many && self.store.standing().level >= LEVEL_COUNTERS;
-            if !can_add {
-                // Use compare-and-set instead of an atomic add. This is needed if the counter is missing or invalid, if
-                // a member is not upgraded yet, or if there are too many terminating pods to compare.
+            if !is_initialized || too_many {
+                // Use compare-and-set instead of an atomic add. This is needed if the counter is missing or invalid, or
+                // if there are too many terminating pods to compare.
                 let revision = record.map_or(Revision(0), |record| record.mod_revision);
                 extra.compare.push(Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision });
                 extra.ops.push(Op::Put { key, value: Bytes::from(sum.to_string()), lease: 0 });
@@ -229,9 +228,7 @@ impl Machinery {
             let own = counts.iter().filter(|count| count.counter == counter);
             sum += own.map(|count| i128::from(count.amount)).sum::<i128>();
         }
-        if self.store.standing().level >= LEVEL_COUNTERS {
-            extra.compare.push(Compare::Unchanged { from, to, since });
-        }
+        extra.compare.push(Compare::Unchanged { from, to, since });
         Ok(sum)
     }
 }

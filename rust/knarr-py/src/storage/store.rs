@@ -114,16 +114,12 @@ fn parse_member_options(member: &Bound<'_, PyDict>) -> PyResult<members::Options
     };
     let address: String = item("address")?.extract()?;
     let tls: Option<(PathBuf, PathBuf, PathBuf)> = item("tls")?.extract()?;
-    let legacy_tls: Option<(PathBuf, PathBuf, PathBuf)> =
-        member.get_item("legacy_tls")?.map(|files| files.extract()).transpose()?.flatten();
-    let files = |(ca, certificate, key)| TlsFiles { ca, certificate, key };
     let invitation: Option<Vec<u8>> = item("invitation")?.extract()?;
     let wrong = |error: &dyn std::fmt::Display| PyValueError::new_err(error.to_string());
     Ok(members::Options {
         name: item("name")?.extract()?,
         address: address.parse().map_err(|error| wrong(&format_args!("{address}: {error}")))?,
-        tls: tls.map(files),
-        legacy_tls: legacy_tls.map(files),
+        tls: tls.map(|(ca, certificate, key)| TlsFiles { ca, certificate, key }),
         addresses: member.get_item("addresses")?.map(|by_name| by_name.extract()).transpose()?.unwrap_or_default(),
         invitation: invitation.map(|bytes| Identity::decode(&bytes)).transpose().map_err(|error| wrong(&error))?,
     })
@@ -134,7 +130,7 @@ impl Store {
     /// Opens or creates the store in directory `path`. Raises OSError if it is in use, has lost data or is damaged.
     ///
     /// - fsync: if False, writes are acknowledged before they are durable.
-    /// - member: the Raft settings (name, address, tls, legacy_tls, invitation, addresses).
+    /// - member: the Raft settings (name, address, tls, invitation, addresses).
     /// - level: the feature level, for tests of upgrades.
     /// - checkpoint: the cluster, member and log entry that the directory must contain.
     #[staticmethod]

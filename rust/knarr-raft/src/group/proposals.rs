@@ -1,8 +1,7 @@
 //! How proposals enter the log.
 //!
 //! A follower marks the entries that can wait. The leader holds them until its next tick or another proposal, and then
-//! appends them all together. So the deferrable writes of all members share one sync and one round of messages. A
-//! leader that runs an earlier release ignores the mark.
+//! appends them all together. So the deferrable writes of all members share one sync and one round of messages.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};

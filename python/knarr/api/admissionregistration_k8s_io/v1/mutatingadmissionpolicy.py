@@ -32,5 +32,4 @@ KIND = Kind(
         PARAM_KIND,
         AGE,
     ),
-    feature_level=6,
 )

@@ -23,5 +23,4 @@ KIND = Kind(
     generation=("spec",),
     unconditional_update=False,
     columns=BINDING_COLUMNS,
-    feature_level=6,
 )

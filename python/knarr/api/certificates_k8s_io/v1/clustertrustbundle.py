@@ -18,5 +18,4 @@ KIND = Kind(
     selectable=(Selectable("spec.signerName"),),
     columns=(NAME, Column("SignerName", path="spec.signerName", default="<none>")),
     unconditional_update=False,
-    feature_level=6,
 )

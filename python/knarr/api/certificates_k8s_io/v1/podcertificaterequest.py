@@ -97,5 +97,4 @@ KIND = Kind(
     ),
     unconditional_update=False,
     hooks={"validateCreate": _validate_signature, "validateUpdate": _validate_start},
-    feature_level=6,
 )

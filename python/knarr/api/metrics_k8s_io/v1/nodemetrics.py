@@ -12,5 +12,4 @@ KIND = Kind(
     verbs=("get", "list"),
     columns=(),
     virtual=True,
-    feature_level=6,
 )

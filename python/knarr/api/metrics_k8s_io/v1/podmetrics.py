@@ -11,5 +11,4 @@ KIND = Kind(
     verbs=("get", "list"),
     columns=(),
     virtual=True,
-    feature_level=6,
 )

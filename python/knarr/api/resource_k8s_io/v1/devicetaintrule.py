@@ -38,5 +38,4 @@ KIND = Kind(
         Column("TimeAdded", path="spec.taint.timeAdded", cell="since"),
         AGE,
     ),
-    feature_level=6,
 )

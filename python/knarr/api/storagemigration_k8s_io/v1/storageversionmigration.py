@@ -35,5 +35,4 @@ KIND = Kind(
         Column("Status", "Status of the migration", cell="migration.status"),
     ),
     unconditional_update=False,
-    feature_level=6,
 )
