@@ -334,7 +334,7 @@ impl<'a> Evaluation<'a> {
         if self.outcome.denied.is_some() {
             return;
         }
-        let by = binding.map_or_else(String::new, |binding| format!(" with binding '{}'", binding.name));
+        let by = binding.map_or_default(|binding| format!(" with binding '{}'", binding.name));
         let why = format!("ValidatingAdmissionPolicy '{}'{by} denied request: {why}", self.policy.name);
         self.outcome.denied = Some(build_denial(self.request, why, reason));
     }

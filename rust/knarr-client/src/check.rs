@@ -25,7 +25,7 @@ fn check_struct(types: &TypeTable, id: TypeId, value: &Value, path: &str) -> Opt
         let path = if path.is_empty() { key.to_string() } else { format!("{path}.{key}") };
         let Some(field) = known.field(key) else {
             let near = closest_match(key, known.fields.iter().map(|field| field.name.as_str()));
-            let hint = near.map_or_else(String::new, |near| format!("; did you mean {near:?}?"));
+            let hint = near.map_or_default(|near| format!("; did you mean {near:?}?"));
             return Some(format!("there is no field {path}{hint}"));
         };
         check_shape(types, &field.shape, value, &path)

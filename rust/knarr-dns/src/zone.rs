@@ -176,7 +176,7 @@ impl Zone<'_> {
             let Some(port) = port else { continue };
             let label = endpoint.map(Endpoint::label);
             let host = || {
-                let prefix = label.as_ref().map(|label| format!("{label}.")).unwrap_or_default();
+                let prefix = label.as_ref().map_or_default(|label| format!("{label}."));
                 self.qualified_name(&format!("{prefix}{service}.{namespace}.svc"))
             };
             if addresses.len() < self.records_max && addresses.insert((label.clone(), address)) {
@@ -206,7 +206,7 @@ impl Zone<'_> {
             [port, protocol] => (None, port, protocol),
             _ => return None,
         };
-        let [port, protocol] = [port, protocol].map(|each| each.strip_prefix('_').unwrap_or(each));
+        let [port, protocol] = [port, protocol].map(|each| each.trim_prefix('_'));
         let mut hosts: Vec<(Option<&Endpoint>, IpAddr, &[Port])> = match service {
             Service::Cluster { addresses, ports, .. } if label.is_none() => {
                 addresses.iter().map(|address| (None, *address, &ports[..])).collect()

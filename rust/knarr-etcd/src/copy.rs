@@ -209,7 +209,7 @@ async fn verify_copy(client: &FailoverClient, layout: &Layout, records: &Records
     loop {
         let request = RangeRequest { key, range_end: range_end.clone(), ..RangeRequest::default() };
         let answer = pages.read(client, request).await?;
-        key = answer.kvs.last().map(|last| [&last.key[..], b"\0"].concat().into()).unwrap_or_default();
+        key = answer.kvs.last().map_or_default(|last| [&last.key[..], b"\0"].concat().into());
         for kv in answer.kvs {
             if !matches!(layout.classify(&kv.key), KeyKind::Record(..)) {
                 continue;

@@ -106,7 +106,7 @@ impl Shared {
         let mut pages = Pager::new();
         let mut answer: RangeResponse = pages.read(&self.client, rest(from)).await?;
         while answer.more {
-            from = answer.kvs.last().map(|last| [&last.key[..], b"\0"].concat().into()).unwrap_or_default();
+            from = answer.kvs.last().map_or_default(|last| [&last.key[..], b"\0"].concat().into());
             // Fetch the next page while loading the current one.
             let (next, ()) = tokio::join!(pages.read(&self.client, rest(from)), async { self.load_page(answer.kvs) });
             answer = next?;

@@ -28,7 +28,7 @@ fn runtime() -> Runtime {
 fn read(runtime: &Runtime, store: &EtcdStore) -> Result<String, StoreError> {
     runtime.block_on(store.barrier())?;
     let record = store.get(SPACE, b"key", None)?;
-    Ok(record.map_or_else(String::new, |record| String::from_utf8(record.value.to_vec()).unwrap()))
+    Ok(record.map_or_default(|record| String::from_utf8(record.value.to_vec()).unwrap()))
 }
 
 /// Waits until a master serves reads without asking etcd.

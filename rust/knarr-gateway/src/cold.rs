@@ -227,7 +227,7 @@ fn match_pattern(pattern: &[String], path: &[Cow<'_, str>]) -> Option<Params> {
     let mut parts = path.iter().map(AsRef::as_ref);
     for (at, wanted) in pattern.iter().enumerate() {
         let part: &str = parts.next()?;
-        match wanted.strip_prefix('{').and_then(|name| name.strip_suffix('}')) {
+        match wanted.strip_circumfix('{', '}') {
             Some(name) if name.ends_with("...") && at + 1 == pattern.len() => {
                 let rest: Vec<&str> = std::iter::once(part).chain(parts).collect();
                 params.push((name.trim_end_matches('.').to_owned(), rest.join("/")));

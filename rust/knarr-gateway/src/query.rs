@@ -87,7 +87,7 @@ pub fn decode(text: &str) -> Cow<'_, str> {
             }
         }
     }
-    Cow::Owned(String::from_utf8_lossy(&out).into_owned())
+    Cow::Owned(String::from_utf8_lossy_owned(out))
 }
 
 #[cfg(test)]

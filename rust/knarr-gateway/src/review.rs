@@ -37,7 +37,7 @@ impl Gateway {
             name: &at.name,
             user,
             dry_run: options.is_some_and(|options| !options.dry_run.is_empty()),
-            options: options.map(|options| options.to_value(operation)).unwrap_or_default(),
+            options: options.map_or_default(|options| options.to_value(operation)),
         };
         let mut reviewed = Some(std::mem::take(object));
         let warnings = self.machinery.run_webhooks_and_policies(&subject, &mut reviewed, None).await;

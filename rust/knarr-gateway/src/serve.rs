@@ -524,7 +524,7 @@ impl Gateway {
             }
             Response::Watch { content_type, mut watcher, warnings, .. } => {
                 watcher.set_worker(self.offload.worker(call.user.clone()));
-                let pending_writes = call.peer.map(|peer| peer.pending_writes.clone()).unwrap_or_default();
+                let pending_writes = call.peer.map_or_default(|peer| peer.pending_writes.clone());
                 let mut body = Box::new(WatchBody::new(watcher, self.watches.clone(), pending_writes));
                 body.background = Background::parse(&call.info.query, self.machinery.store()).unwrap_or_default();
                 let mut reply = reply(200, HeaderValue::from_static(content_type), ReplyBody::Watch(body));

@@ -304,7 +304,7 @@ impl Recorder {
     /// Rewriting frees space in the end, so it may use the store's reserve for a moment.
     fn require_room_to_rewrite(&self) -> Result<(), Error> {
         let has_room = self.parts.host.space().0 > 4 * self.log.segment_bytes;
-        has_room.then_some(()).ok_or(Error::NoRoom)
+        has_room.ok_or(Error::NoRoom)
     }
 
     /// Removes erased changes from one segment. Returns whether more may be left.

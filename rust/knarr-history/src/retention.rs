@@ -97,7 +97,7 @@ pub(crate) fn next_step(log: &Log, settings: &Settings, now: WallTime) -> Option
     if let Some(position) = oldest_with_details.filter(|at| is_older(segments[*at].end.time, settings.recent)) {
         return Some(Step::Thin(position));
     }
-    if let Some(position) = segments.windows(2).position(|pair| can_merge(&pair[0], &pair[1], settings)) {
+    if let Some(position) = segments.array_windows().position(|[one, next]| can_merge(one, next, settings)) {
         return Some(Step::MergeWithNext(position));
     }
     // Leave room for the active segment to grow, and for a segment's replacement.

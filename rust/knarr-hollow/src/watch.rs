@@ -4,6 +4,7 @@
 //! One process holds half a million watches, so their state must be small. The future that opens a watch is boxed,
 //! because it is many times larger than the future that reads it.
 
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -86,22 +87,6 @@ impl WatchStats {
     }
 }
 
-/// A guard that counts one watch as open until the guard is dropped.
-struct OpenGuard<'a>(&'a AtomicUsize);
-
-impl<'a> OpenGuard<'a> {
-    fn new(count: &'a AtomicUsize) -> Self {
-        count.fetch_add(1, Ordering::Relaxed);
-        Self(count)
-    }
-}
-
-impl Drop for OpenGuard<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 /// One watch. `path` is a collection's path, optionally with selectors.
 pub struct Watch {
     pub client: Client,
@@ -164,7 +149,9 @@ impl Watch {
             let asked = Instant::now();
             match Box::pin(self.open(revision, due.take().unwrap_or(asked))).await {
                 Ok(mut stream) => {
-                    let (_open, began) = (OpenGuard::new(&self.stats.watching), Instant::now());
+                    self.stats.watching.fetch_add(1, Ordering::Relaxed);
+                    let _open = DropGuard::new((), |()| _ = self.stats.watching.fetch_sub(1, Ordering::Relaxed));
+                    let began = Instant::now();
                     let lasting_from = self.stats.clock.now() + LIFETIME_MIN;
                     listener.on_open();
                     let is_resumed = revision > 0;

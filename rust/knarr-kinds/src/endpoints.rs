@@ -93,7 +93,7 @@ fn validate_fqdn(text: &str, path: &str, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::required(path, ""));
         return;
     }
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     let messages = formats::validate_dns1123_subdomain(name);
     if !messages.is_empty() {
         errors.push(FieldError::invalid(path, text, messages.join(",")));

@@ -158,7 +158,7 @@ fn parse_quantity(value: &Value) -> Option<Quantity> {
 
 /// Returns the list at a path for modification, or an empty slice if it is missing.
 fn list_at_mut<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut [Value] {
-    value.path_mut(path).and_then(Value::as_list_mut).map(Vec::as_mut_slice).unwrap_or_default()
+    value.path_mut(path).and_then(Value::as_list_mut).map_or_default(Vec::as_mut_slice)
 }
 
 /// Builds a Required error for an empty value, and an Invalid error for any other.

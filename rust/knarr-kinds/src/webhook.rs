@@ -245,7 +245,7 @@ fn check_service_reference(service: &Value, path: &Path<'_>, errors: &mut Vec<Fi
     let mut rest = given.chars();
     rest.next();
     let rest = rest.as_str();
-    for (index, segment) in rest.strip_suffix('/').unwrap_or(rest).split('/').enumerate() {
+    for (index, segment) in rest.trim_suffix('/').split('/').enumerate() {
         if segment.is_empty() {
             invalid(format!("segment[{index}] may not be empty"));
             continue;

@@ -219,7 +219,7 @@ fn a_new_node_takes_no_pods_until_it_is_ready() {
     let taints = |case: &Case<'_>, spec: serde_json::Value| {
         let mut node = value(j!({"metadata": {"name": "n1"}, "spec": spec}));
         admit(case, &mut node, &[]).unwrap();
-        node.path(&["spec", "taints"]).map(ToString::to_string).unwrap_or_default()
+        node.path(&["spec", "taints"]).map_or_default(ToString::to_string)
     };
     assert_eq!(taints(&create, j!({})), format!("[{TAINT}]"));
     let other = j!({"taints": [{"key": "node.kubernetes.io/not-ready", "effect": "NoExecute"}]});

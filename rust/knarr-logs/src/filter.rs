@@ -193,7 +193,7 @@ impl Filter {
 impl Condition {
     fn new(text: &str) -> Result<Condition, String> {
         let (left, value) = text.split_once('=').unwrap_or_default();
-        let key = left.strip_suffix('!').unwrap_or(left);
+        let key = left.trim_suffix('!');
         if key.is_empty() {
             return Err(format!("invalid condition {text:?}: use KEY=VALUE or KEY!=VALUE"));
         }

@@ -71,14 +71,14 @@ impl Parser {
     /// is indented, as in a traceback. Otherwise it gets the file's modification time.
     pub fn parse_plain<'a>(&mut self, bytes: &'a [u8], before: i64, modified: i64) -> Record<'a> {
         let first = split_word(bytes).0;
-        let stamp = first.strip_prefix(b"time=\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(first);
+        let stamp = first.strip_circumfix(b"time=\"", b"\"").unwrap_or(first);
         let time = self.parse_time(stamp).unwrap_or(if first.is_empty() && before > 0 { before } else { modified });
         Record { time, stream: Stream::Stderr, partial: false, text: bytes.into() }
     }
 
     fn parse_time(&mut self, text: &[u8]) -> Option<i64> {
         let (second, rest) = text.split_at_checked(SECOND_BYTES)?;
-        let rest = rest.strip_prefix(b".").unwrap_or(rest);
+        let rest = rest.trim_prefix(b".");
         let (fraction, zone) = rest.split_at(rest.iter().take_while(|byte| byte.is_ascii_digit()).count());
         if self.second_and_zone.split_at_checked(SECOND_BYTES) != Some((second, zone)) {
             let whole = [second, zone].concat();

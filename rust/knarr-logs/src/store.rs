@@ -179,7 +179,7 @@ impl Store {
             }
             // Clear the problem only after a maintenance round, since other rounds do not retry everything.
             if is_due || result.is_err() {
-                *self.problem.lock() = result.err().map(|error| error.to_string()).unwrap_or_default();
+                *self.problem.lock() = result.err().map_or_default(|error| error.to_string());
             }
             wait = if backlog.is_empty() { POLL_INTERVAL } else { Duration::ZERO };
         }

@@ -34,7 +34,7 @@ impl Machinery {
             fields.into_iter().for_each(|(name, field)| about.set_path(&[name], field));
             (
                 format!("{prefix}.webhook.admission.k8s.io/{position}"),
-                String::from_utf8_lossy(&json::to_vec(&about)).into_owned(),
+                String::from_utf8_lossy_owned(json::to_vec(&about)),
             )
         };
         let mut annotations = vec![annotation("mutation", vec![("mutated", mutated.into())])];

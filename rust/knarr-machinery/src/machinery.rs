@@ -214,7 +214,7 @@ impl Machinery {
     }
 
     pub(crate) fn authorize(&self, user: &User, access: &AuthorizationAttributes<'_>) -> Verdict {
-        self.guard.get().map(|guard| guard.authorize(user, access)).unwrap_or_default()
+        self.guard.get().map_or_default(|guard| guard.authorize(user, access))
     }
 
     /// Replaces the webhooks and policies that come from manifests. `by_plural` maps each plural to a list of objects.

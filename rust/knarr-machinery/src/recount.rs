@@ -59,7 +59,7 @@ async fn correct_counters(
 ) -> Result<usize, Status> {
     let term = machinery.store.standing().term;
     let object = machinery.parsed.get(reporter, key, record)?;
-    let counters = reporter.compiled.behavior().map(|behavior| behavior.drifting_counters(&object)).unwrap_or_default();
+    let counters = reporter.compiled.behavior().map_or_default(|behavior| behavior.drifting_counters(&object));
     let registry = machinery.registry();
     let kind_of = |counter: &KindCounter| registry.find_storage_version(counter.group, counter.resource);
     let Some(entry) = counters.first().and_then(kind_of) else { return Ok(0) };

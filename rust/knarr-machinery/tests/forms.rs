@@ -222,10 +222,7 @@ fn a_list_in_protobuf_is_the_list_in_json() {
         let list = protobuf::decode(&world.types, id, unknown.raw).expect("a PodList");
         let names = |list: &Value| {
             let items = list.get("items").and_then(Value::as_list).expect("items");
-            items
-                .iter()
-                .map(|pod| pod.path(&["metadata"]).map(ToString::to_string).unwrap_or_default())
-                .collect::<Vec<_>>()
+            items.iter().map(|pod| pod.path(&["metadata"]).map_or_default(ToString::to_string)).collect::<Vec<_>>()
         };
         assert_eq!(names(&list).len(), names(&whole).len(), "{line}");
         assert_eq!(

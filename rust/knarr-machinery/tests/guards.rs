@@ -47,7 +47,7 @@ fn used(world: &World, quota: &str) -> String {
     }
     let quota = world.ok(&format!("GET resourcequotas/{quota}"), "");
     assert_eq!(quota.path(&["status", "hard"]), quota.path(&["spec", "hard"]));
-    quota.path(&["status", "used"]).map(ToString::to_string).unwrap_or_default()
+    quota.path(&["status", "used"]).map_or_default(ToString::to_string)
 }
 
 /// The number of counters.
@@ -141,7 +141,7 @@ fn a_limit_range_gives_and_refuses() {
     let given = world.ok("POST pods", &pod("a", &value!({})));
     let container = &given.path(&["spec", "containers"]).and_then(Value::as_list).unwrap_or_default()[0];
     assert_eq!(
-        container.path(&["resources"]).map(ToString::to_string).unwrap_or_default(),
+        container.path(&["resources"]).map_or_default(ToString::to_string),
         r#"{"limits":{"cpu":"200m"},"requests":{"cpu":"100m"}}"#
     );
     assert_eq!(
@@ -169,7 +169,7 @@ fn a_runtime_class_says_what_its_pods_cost_and_where_they_run() {
         format!(r#"{{"metadata":{{"name":"{name}"}},"spec":{spec}{rest}}}}}"#)
     };
     let given = world.ok("POST pods", &pod("a", r#""vm","nodeSelector":{"zone":"a"}"#));
-    let spec = |field: &str| given.path(&["spec", field]).map(ToString::to_string).unwrap_or_default();
+    let spec = |field: &str| given.path(&["spec", field]).map_or_default(ToString::to_string);
     assert_eq!(spec("overhead"), r#"{"cpu":"250m"}"#);
     assert_eq!(spec("nodeSelector"), r#"{"vm":"yes","zone":"a"}"#);
     assert_eq!(spec("tolerations"), r#"[{"key":"vm","operator":"Exists"}]"#);

@@ -27,7 +27,7 @@ fn a_binding_leaves_its_annotations_and_the_condition() {
     assert_eq!(bound.str_at(&["metadata", "labels", "app"]), "y");
     assert_eq!(bound.path(&["status", "nominatedNodeName"]), None);
     assert_eq!(bound.path(&["metadata", "managedFields"]).cloned(), owners);
-    let text = |value: Option<&Value>| value.map(ToString::to_string).unwrap_or_default();
+    let text = |value: Option<&Value>| value.map_or_default(ToString::to_string);
     assert_eq!(
         text(bound.path(&["status", "conditions"])),
         r#"[{"type":"PodScheduled","status":"True","lastProbeTime":null,"lastTransitionTime":"2026-11-23T20:00:00Z"}]"#

@@ -65,7 +65,7 @@ pub fn visit_references(pod: &Value, mut visit: impl FnMut(ReferenceKind, &str))
             }
         }
     }
-    let generated = pod.get("status").map(|status| list_field(status, "resourceClaimStatuses")).unwrap_or_default();
+    let generated = pod.get("status").map_or_default(|status| list_field(status, "resourceClaimStatuses"));
     for claim in list_field(spec, "resourceClaims").iter().chain(generated) {
         add(ReferenceKind::ResourceClaim, claim.str_at(&["resourceClaimName"]));
     }

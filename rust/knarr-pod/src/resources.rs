@@ -154,7 +154,7 @@ impl Resources {
     pub fn from_list(list: Option<&Value>) -> Self {
         let mut found = Resources::default();
         // In sorted order, each insertion is an append.
-        for (name, value) in list.and_then(Value::as_map).map(Map::sorted_entries).unwrap_or_default() {
+        for (name, value) in list.and_then(Value::as_map).map_or_default(Map::sorted_entries) {
             found.set(name, value);
         }
         found

@@ -102,7 +102,7 @@ fn segment_name(number: u32) -> String {
 }
 
 fn segment_number(name: &str) -> Option<u32> {
-    let digits = name.strip_prefix("log-")?.strip_suffix(".seg")?;
+    let digits = name.strip_circumfix("log-", ".seg")?;
     if digits.len() == 8 { u32::from_str_radix(digits, 16).ok() } else { None }
 }
 

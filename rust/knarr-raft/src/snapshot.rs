@@ -32,7 +32,7 @@ fn snapshot_file_name(index: u64) -> String {
 }
 
 fn parse_snapshot_index(name: &str) -> Option<u64> {
-    let digits = name.strip_prefix("snap-")?.strip_suffix(".snap")?;
+    let digits = name.strip_circumfix("snap-", ".snap")?;
     if digits.len() == 16 { u64::from_str_radix(digits, 16).ok() } else { None }
 }
 

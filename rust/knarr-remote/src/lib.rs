@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method};
 use knarr_base::{BoxFuture, Term};
@@ -278,7 +277,7 @@ fn build_call(method: Method, path: String, body: Option<&Value>, content_type: 
     ApiRequest {
         method,
         path,
-        body: body.map_or_else(Bytes::new, |body| json::to_vec(body).into()),
+        body: body.map_or_default(|body| json::to_vec(body).into()),
         content_type: HeaderValue::from_static(content_type),
         accept: HeaderValue::from_static(JSON),
         timeout: TIMEOUT,

@@ -86,7 +86,7 @@ impl<R> ReadIndexQueue<R> {
         self.confirmed.retain(|batch| !batch.reads.is_empty());
         let oldest_sent = self.unconfirmed.as_ref().and_then(|batch| batch.reads.first());
         if self.queued.first().into_iter().chain(oldest_sent).any(|read| read.is_expired(now)) {
-            let mut reads = self.unconfirmed.take().map(|batch| batch.reads).unwrap_or_default();
+            let mut reads = self.unconfirmed.take().map_or_default(|batch| batch.reads);
             reads.append(&mut self.queued);
             out.extend(reads.extract_if(.., |read| read.is_expired(now)).map(time_out));
             self.queued = reads;

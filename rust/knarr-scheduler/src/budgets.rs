@@ -41,7 +41,7 @@ impl Budgets {
         let budget = Budget {
             selector,
             allowed: object.path(&["status", "disruptionsAllowed"]).and_then(Value::as_i64).unwrap_or(0),
-            disrupted: disrupted.map(|pods| pods.keys().cloned().collect()).unwrap_or_default(),
+            disrupted: disrupted.map_or_default(|pods| pods.keys().cloned().collect()),
         };
         self.all.insert(key, budget);
     }

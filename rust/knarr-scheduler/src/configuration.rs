@@ -215,7 +215,7 @@ fn read_plugins(field: &Field<'_>, profile: &mut Profile, problems: &mut Problem
         // Apply `disabled` first, so that a plugin can be re-enabled with another weight.
         for (list, enabled) in [("disabled", false), ("enabled", true)] {
             let items =
-                lists.iter().find(|field| field.has_name(list)).map_or_else(Vec::new, |list| list.read_items(problems));
+                lists.iter().find(|field| field.has_name(list)).map_or_default(|list| list.read_items(problems));
             for item in items {
                 set_plugin(&item, point, enabled, profile, problems);
             }

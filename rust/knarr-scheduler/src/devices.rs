@@ -92,7 +92,7 @@ impl Devices {
             if let Some(pod) = stored.generated_for() {
                 self.generated.entry((key.0.clone(), pod.clone())).or_default().insert(key.1.clone());
             }
-            let intent = previous.map(|previous| remaining_intent(*previous, &stored)).unwrap_or_default();
+            let intent = previous.map_or_default(|previous| remaining_intent(*previous, &stored));
             let claim = ClaimState { stored, intent };
             if claim.intent.releases || claim.unreserved().next().is_some() {
                 self.writes.due.push_front(key.clone()); // ahead of claims whose writes have not begun

@@ -115,7 +115,7 @@ impl Gangs {
     }
 
     pub fn members(&self, name: &GangKey) -> Vec<Key> {
-        self.by_name.get(name).map_or_else(Vec::new, |members| members.keys.iter().cloned().collect())
+        self.by_name.get(name).map_or_default(|members| members.keys.iter().cloned().collect())
     }
 
     /// How many of the gang's pods are bound to a node or have succeeded.

@@ -237,8 +237,7 @@ fn parse_constraints(object: &Value, spec: &Value) -> SchedulingConstraints {
     let nonzero = occupied_resources(object, (DEFAULT_MILLI_CPU, DEFAULT_MEMORY));
     let preferred = spec
         .path(&["affinity", "nodeAffinity"])
-        .map(|a| list_field(a, "preferredDuringSchedulingIgnoredDuringExecution"))
-        .unwrap_or_default()
+        .map_or_default(|a| list_field(a, "preferredDuringSchedulingIgnoredDuringExecution"))
         .iter()
         .filter_map(|each| Some((each.get("weight")?.as_i64()?, NodeSelectorTerm::from_value(each.get("preference")?))))
         .collect();

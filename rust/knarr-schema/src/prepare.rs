@@ -170,7 +170,7 @@ impl PrepareSteps {
 
 /// The top-level fields other than apiVersion, kind and metadata.
 fn non_metadata_fields(object: &Value) -> impl Iterator<Item = (&Str, &Value)> {
-    let fields = object.as_map().map(Map::sorted_entries).unwrap_or_default();
+    let fields = object.as_map().map_or_default(Map::sorted_entries);
     fields.into_iter().filter(|(name, _)| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"))
 }
 

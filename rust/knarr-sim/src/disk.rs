@@ -199,7 +199,7 @@ impl SimDisk {
     #[must_use]
     pub fn file_bytes(&self, name: &str) -> Vec<u8> {
         let inner = self.inner.lock();
-        inner.names.get(name).map(|id| inner.data[*id].now.clone()).unwrap_or_default()
+        inner.names.get(name).map_or_default(|id| inner.data[*id].now.clone())
     }
 
     /// Counts an operation, and returns false if the power is already off. If power is lost during an operation, that

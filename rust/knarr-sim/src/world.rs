@@ -262,7 +262,7 @@ impl SingleStoreSimulation {
             }
             // Usually change only one byte, like an update of a Pod.
             let length = self.rng.below(self.value_bytes_max) as usize;
-            let mut value = before.get(&key).map(|old| old.to_vec()).unwrap_or_default();
+            let mut value = before.get(&key).map_or_default(|old| old.to_vec());
             if value.is_empty() || self.rng.chance(0.2) {
                 value = vec![0; length];
                 self.rng.fill(&mut value);

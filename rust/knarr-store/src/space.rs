@@ -432,7 +432,7 @@ pub(crate) fn check_written_keys(ops: &[Op]) -> Result<(), StoreError> {
         }
     }
     puts.sort_unstable();
-    if let Some(pair) = puts.windows(2).find(|pair| pair[0] == pair[1]) {
+    if let Some(pair) = puts.array_windows().find(|[one, next]| one == next) {
         return Err(StoreError::DuplicateKey { key: pair[0].clone() });
     }
     for op in ops {

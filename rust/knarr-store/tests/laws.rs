@@ -118,7 +118,7 @@ fn live(steps: &[Step]) -> (std::sync::Arc<MemoryStore>, Vec<State>) {
                 let inside = |state: &State| -> Vec<_> {
                     state.iter().filter(|(key, _)| **key >= from && **key < to).map(|(_, value)| value.2).collect()
                 };
-                let same = states[since as usize..].windows(2).all(|pair| inside(&pair[0]) == inside(&pair[1]));
+                let same = states[since as usize..].array_windows().all(|[one, next]| inside(one) == inside(next));
                 let known = from >= to || Revision(since) >= store.machine().compacted(SPACE);
                 assert_eq!(outcome.succeeded, same && known, "{from:?} to {to:?} since {since}");
             }

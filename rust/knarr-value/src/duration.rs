@@ -8,7 +8,7 @@ const UNITS: [(&str, f64); 8] =
 pub fn parse(text: &str) -> Result<i64, String> {
     let (negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
+        None => (false, text.trim_prefix('+')),
     };
     let invalid = || format!("time: invalid duration \"{text}\"");
     if rest == "0" {

@@ -149,7 +149,7 @@ pub fn validate_caseless_long_name(value: &str) -> Vec<String> {
 pub fn validate_underscore_subdomain(value: &str) -> Vec<String> {
     const LABEL: &str = "_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
     let mut out = check_length(value, 253);
-    let one = |part: &[u8]| matches_name_pattern(part.strip_prefix(b"_").unwrap_or(part), is_lower_alnum, b"-_");
+    let one = |part: &[u8]| matches_name_pattern(part.trim_prefix(b"_"), is_lower_alnum, b"-_");
     if !value.as_bytes().split(|b| *b == b'.').all(one) {
         out.push(regex_error(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', and must start and end with an alphanumeric character",

@@ -131,7 +131,7 @@ impl Value {
     /// The entries of a map; empty for other values.
     #[inline]
     pub fn entries(&self) -> Iter<'_> {
-        self.as_map().map(Map::iter).unwrap_or_default()
+        self.as_map().map_or_default(Map::iter)
     }
 
     /// Sets the value at a path. Parents that are missing or are not maps become maps.

@@ -156,20 +156,20 @@ impl Projection {
             if let Some(quoted) = rest.strip_prefix("['") {
                 let Some((key, after)) = quoted.split_once("']") else { return fail("a quoted key does not end") };
                 node = ensure_field_node(node, key);
-                rest = after.strip_prefix('.').unwrap_or(after);
+                rest = after.trim_prefix('.');
             } else if let Some(inner) = rest.strip_prefix('[') {
                 let Some((choice, after)) = inner.split_once(']') else { return fail("a bracket does not close") };
                 if choice == "max" {
                     node.max_slots.push(slot);
                     node = node.max.get_or_insert_default();
-                    rest = after.strip_prefix('.').unwrap_or(after);
+                    rest = after.trim_prefix('.');
                     continue;
                 }
                 let Some((member, value)) = choice.split_once('=') else {
                     return fail("expected [member=value] or [max]");
                 };
                 node = ensure_filter_node(node, member, value);
-                rest = after.strip_prefix('.').unwrap_or(after);
+                rest = after.trim_prefix('.');
             } else {
                 let end = rest.find(['.', '[']).unwrap_or(rest.len());
                 if end == 0 {
@@ -177,7 +177,7 @@ impl Projection {
                 }
                 node = ensure_field_node(node, &rest[..end]);
                 rest = &rest[end..];
-                rest = rest.strip_prefix('.').unwrap_or(rest);
+                rest = rest.trim_prefix('.');
             }
         }
         if let Some((_, members)) = partial {

@@ -44,11 +44,11 @@ impl Selection {
         format!(
             "{}\0{}\0{}\0{}\0{}\0{}",
             self.namespace.as_deref().unwrap_or("\u{1}"),
-            self.namespaces.as_ref().map(ToString::to_string).unwrap_or_default(),
+            self.namespaces.as_ref().map_or_default(ToString::to_string),
             self.name.as_deref().unwrap_or("\u{1}"),
             self.labels,
             self.fields,
-            self.changed.as_ref().map(ToString::to_string).unwrap_or_default()
+            self.changed.as_ref().map_or_default(ToString::to_string)
         )
     }
 

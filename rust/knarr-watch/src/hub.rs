@@ -215,7 +215,7 @@ impl Hub {
     pub fn keys(&self, resource: ResourceId, field: &str, value: &str) -> Vec<Bytes> {
         let resource = self.shared.resource(resource);
         let state = resource.state.lock();
-        state.index.as_ref().filter(|index| index.field() == field).map_or_else(Vec::new, |index| index.keys(value))
+        state.index.as_ref().filter(|index| index.field() == field).map_or_default(|index| index.keys(value))
     }
 
     /// Calls `make` to create an encoder, and registers the encoder under `identity`. If `identity` is already

@@ -37,7 +37,7 @@ impl FieldValueIndex {
 
     /// Returns the keys with this value, sorted.
     pub fn keys(&self, value: &str) -> Vec<Bytes> {
-        self.keys.get(value).map(|keys| keys.iter().cloned().collect()).unwrap_or_default()
+        self.keys.get(value).map_or_default(|keys| keys.iter().cloned().collect())
     }
 
     /// Updates the index for a change. Idempotent.

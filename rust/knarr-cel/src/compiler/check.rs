@@ -184,7 +184,7 @@ impl Checker<'_> {
     /// Returns the type of a variable or type name. A leading dot selects the global variable, even if a macro's
     /// variable shadows it.
     fn check_ident(&mut self, id: NodeId, name: &str) -> Option<Type> {
-        let bare_name = name.strip_prefix('.').unwrap_or(name);
+        let bare_name = name.trim_prefix('.');
         if name != bare_name
             && self.is_local(bare_name)
             && let Some((_, t)) = self.variables[..self.global_count].iter().find(|(n, _)| n == bare_name)
@@ -261,7 +261,7 @@ impl Checker<'_> {
         for arg in args {
             self.check(*arg);
         }
-        let bare_name = function.strip_prefix('.').unwrap_or(function);
+        let bare_name = function.trim_prefix('.');
         let Some(target) = target else {
             return match signatures::find_overloads(bare_name) {
                 Some(overloads) => self.resolve_overload(id, bare_name, overloads, None, args),
@@ -270,7 +270,7 @@ impl Checker<'_> {
         };
         // `sets.contains(a, b)` is a function with a dot in its name, not a method of `sets`.
         if let Some(prefix) = self.ast.qualified_name(target) {
-            let name = format!("{}.{function}", prefix.strip_prefix('.').unwrap_or(&prefix));
+            let name = format!("{}.{function}", prefix.trim_prefix('.'));
             let is_declared = self.has_patch_types || name != "jsonpatch.escapeKey";
             if is_declared && let Some(overloads) = signatures::find_overloads(&name) {
                 let call = Node::Call { function: name.as_str().into(), target: None, args: args.to_vec() };

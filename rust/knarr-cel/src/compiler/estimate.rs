@@ -166,7 +166,7 @@ impl Estimator<'_> {
     fn path(&self, id: NodeId) -> Path {
         match self.ast.node(id) {
             Node::Ident(name) if self.find_local(name).is_some() => {
-                self.find_local(name).map_or_else(Vec::new, |local| local.path.clone())
+                self.find_local(name).map_or_default(|local| local.path.clone())
             }
             _ => self.paths[id.index()].clone(),
         }
@@ -396,7 +396,7 @@ impl Estimator<'_> {
 
     /// The size bounds of each element of a list.
     fn item_size(&self, list: Option<NodeId>) -> Bounds {
-        let path = list.map_or_else(Vec::new, |list| self.path(list));
+        let path = list.map_or_default(|list| self.path(list));
         // Only values that are read from a variable have a path.
         let declared = if path.is_empty() { None } else { self.declared_size(&[path, vec![PathStep::Items]].concat()) };
         declared.unwrap_or(UNKNOWN)

@@ -63,7 +63,7 @@ impl Semver {
 
     /// Like `parse`, but also accepts `v1.2` and `01.2.3`.
     pub fn parse_loosely(text: &str) -> Result<Self> {
-        let text = text.strip_prefix('v').unwrap_or(text);
+        let text = text.trim_prefix('v');
         let mut parts: Vec<String> = text.splitn(3, '.').map(trim_leading_zeros).collect();
         if parts.len() < 3 && parts.last().is_some_and(|last| last.contains(['+', '-'])) {
             return Err("short version cannot contain PreRelease/Build meta data".to_owned());

@@ -17,7 +17,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         ("endsWith", [Val::Str(part)]) => Val::Bool(s.ends_with(&**part)),
         ("charAt", [Val::Int(at)]) => {
             let at = byte_offset(s, *at)?;
-            Val::text(s[at..].chars().next().map(String::from).unwrap_or_default())
+            Val::text(s[at..].chars().next().map_or_default(String::from))
         }
         ("indexOf", [Val::Str(part)]) => Val::Int(index_of(s, part, 0)?),
         ("indexOf", [Val::Str(part), Val::Int(from)]) => Val::Int(index_of(s, part, *from)?),

@@ -108,7 +108,7 @@ impl Url {
             Some(colon) => (&self.host[..end + colon], &self.host[end + colon + 1..]),
             None => (self.host.as_str(), ""),
         };
-        (name.strip_prefix('[').and_then(|n| n.strip_suffix(']')).unwrap_or(name), port)
+        (name.strip_circumfix('[', ']').unwrap_or(name), port)
     }
 
     pub fn hostname(&self) -> &str {
@@ -188,7 +188,7 @@ fn unescape(text: &str, host: bool) -> Result<String> {
         }
         at += 3;
     }
-    Ok(String::from_utf8_lossy(&out).into_owned())
+    Ok(String::from_utf8_lossy_owned(out))
 }
 
 impl fmt::Display for Url {

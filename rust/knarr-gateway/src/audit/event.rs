@@ -93,7 +93,7 @@ pub(super) fn write_source(origin: &Origin<'_>, out: &mut Vec<u8>) {
         }
         close_bracket(b']', out);
     }
-    match headers.get(USER_AGENT).map(|agent| agent.as_bytes()).unwrap_or_default() {
+    match headers.get(USER_AGENT).map_or_default(|agent| agent.as_bytes()) {
         [] => {}
         agent if agent.len() <= USER_AGENT_BYTES_MAX => {
             write_field(",\"userAgent\":", &String::from_utf8_lossy(agent), out)

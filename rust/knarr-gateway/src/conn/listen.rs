@@ -228,7 +228,7 @@ async fn serve_connection(
             }
             answer.body_mut().attach_guard(StreamGuard { busy: Some(busy), ..StreamGuard::default() });
             peer.pending_writes.add_urgent();
-            Ok::<_, std::convert::Infallible>(answer)
+            Ok::<_, !>(answer)
         }
     });
     let io = CoalescingStream::new(RevocableStream { stream, credentials: credentials.clone() }, pending_writes, open);

@@ -101,7 +101,7 @@ impl ClientTrust {
         let mut authorities = Vec::new();
         for certificate in all {
             let same = known.iter().find(|known| known.certificate == certificate);
-            let issuer = same.map(|same| same.issuer.clone()).unwrap_or_default();
+            let issuer = same.map_or_default(|same| same.issuer.clone());
             authorities.push(Authority { verifier: verifier(vec![certificate.clone()])?, certificate, issuer });
         }
         Ok(Self { authorities, config: Arc::new(config) })

@@ -59,14 +59,6 @@ pub struct UserLimiter {
     slow_until: AtomicU64,
 }
 
-struct QueueGuard<'a>(&'a AtomicUsize);
-
-impl Drop for QueueGuard<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 impl UserLimiter {
     pub fn new(limits: &FlowLimits) -> Self {
         Self {
@@ -95,7 +87,8 @@ impl UserLimiter {
         let request = match self.requests.try_take(1) {
             Some(request) => request,
             None => {
-                let (ahead, _queued) = (self.queued.fetch_add(1, Ordering::Relaxed), QueueGuard(&self.queued));
+                let ahead = self.queued.fetch_add(1, Ordering::Relaxed);
+                let _queued = std::mem::DropGuard::new((), |()| _ = self.queued.fetch_sub(1, Ordering::Relaxed));
                 let request =
                     if ahead < QUEUED_MAX { Box::pin(self.requests.take_unless_stalled(1, wait)).await } else { None };
                 request.ok_or_else(|| exceeded(format!("{} requests in progress", self.requests.size())))?

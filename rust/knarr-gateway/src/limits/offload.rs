@@ -5,6 +5,7 @@
 //! threads. A request holds no thread while it waits for the store or a webhook. When a request times out, it is not
 //! polled again, and any running evaluation of a rule or schema is interrupted.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -36,16 +37,6 @@ impl Wake for Wakeup {
     }
 }
 
-/// Interrupts the work when the request is dropped.
-#[derive(Default)]
-struct CancelGuard(Arc<AtomicBool>);
-
-impl Drop for CancelGuard {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 impl OffloadPool {
     pub fn new() -> Self {
         let per_user = std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 16)) as u32;
@@ -55,9 +46,11 @@ impl OffloadPool {
     pub async fn run<T: Send + 'static>(&self, user: &str, work: impl Future<Output = T> + Send + 'static) -> T {
         let wakeup = Arc::new(Wakeup(Notify::new()));
         let mut work = Box::pin(audit::with_trail(audit::current(), work));
-        let cancel = CancelGuard::default();
+        let cancel = Arc::new(AtomicBool::new(false));
+        // Interrupt the work when the request is dropped.
+        let _guard = DropGuard::new((), |()| cancel.store(true, Ordering::Relaxed));
         loop {
-            let cancelled = cancel.0.clone();
+            let cancelled = cancel.clone();
             let (thread, waker) = (self.0.reserve(user, 1).await, Waker::from(wakeup.clone()));
             let step = tokio::task::spawn_blocking(move || {
                 let polled =

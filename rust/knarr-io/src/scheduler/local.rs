@@ -312,7 +312,7 @@ impl LocalCluster {
             name: write.name,
             subresource: subresource.into(),
             user: self.user.clone(),
-            body: body.map_or_else(Bytes::new, |body| json::to_vec(&body).into()),
+            body: body.map_or_default(|body| json::to_vec(&body).into()),
             content_type: content_type.into(),
             accept: Accept::default(),
             options,

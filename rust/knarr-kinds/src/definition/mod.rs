@@ -115,7 +115,7 @@ fn validate_definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::invalid("metadata.name", name, "must be spec.names.plural+\".\"+spec.group"));
     }
     let path = Path::ROOT.field("spec");
-    spec::validate_spec(spec, scope.old.map(versions).unwrap_or_default(), &path, errors);
+    spec::validate_spec(spec, scope.old.map_or_default(versions), &path, errors);
     conversion::validate_conversion(spec, scope.old, &path.field("conversion"), errors);
     if let Some(old) = scope.old {
         spec::validate_immutable_fields(spec, old, &path, errors);

@@ -20,7 +20,7 @@ const NULL: &Value = &Value::Null;
 /// Whether a field is the same in all versions.
 fn is_same_in_all_versions(versions: &[Value], field: &str) -> bool {
     let of = |version: &Value| version.get(field).filter(|value| !is_unset(value)).cloned();
-    versions.windows(2).all(|two| of(&two[0]) == of(&two[1]))
+    versions.array_windows().all(|[one, next]| of(one) == of(next))
 }
 
 pub fn validate_spec(spec: &Value, old_versions: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {

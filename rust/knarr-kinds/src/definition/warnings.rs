@@ -13,7 +13,7 @@ use crate::{list, text};
 
 /// Reports each distinct warning about the schemas. An update omits the warnings that the old definition already had.
 pub fn warn_about_schemas(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
-    let known = scope.old.map(warnings_of).unwrap_or_default();
+    let known = scope.old.map_or_default(warnings_of);
     warnings.extend(warnings_of(scope.value).difference(&known).map(|text| FieldError::forbidden("<nil>", text)));
 }
 

@@ -272,7 +272,7 @@ fn validate_exit_codes(codes: &Value, path: &Path<'_>, containers: &BTreeSet<&st
             errors.push(FieldError::duplicate(path.text(), value.clone()));
         }
     }
-    if values.windows(2).any(|pair| pair[0].as_i64() > pair[1].as_i64()) {
+    if values.array_windows().any(|[one, next]| one.as_i64() > next.as_i64()) {
         errors.push(FieldError::invalid(values_path.text(), shown(), "must be ordered"));
     }
 }

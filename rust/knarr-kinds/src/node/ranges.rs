@@ -236,7 +236,7 @@ impl Behavior for PodCidrAllocator {
         old: Option<&Value>,
         _subresource: &str,
     ) -> Result<AllocationChanges, Refusal> {
-        let (held, written) = (old.map(pod_cidrs).unwrap_or_default(), pod_cidrs(node));
+        let (held, written) = (old.map_or_default(pod_cidrs), pod_cidrs(node));
         if appends_ipv6(&held, &written) {
             return Err(Refusal::Invalid(vec![FieldError::forbidden("spec.podCIDRs", UNCHANGEABLE)]));
         }

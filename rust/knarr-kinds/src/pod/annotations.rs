@@ -61,7 +61,7 @@ fn validate_annotation_values(pod: &Value, old: Option<&Value>, path: &Path<'_>,
         } else if key == DELETION_COST && !is_deletion_cost(value) {
             errors.push(invalid(value, "must be a 32bit integer"));
         } else if key == SECCOMP_POD || key.starts_with(SECCOMP_CONTAINER) {
-            let shown = value.strip_prefix("localhost/").unwrap_or(value);
+            let shown = value.trim_prefix("localhost/");
             let invalid = |why| FieldError::invalid(path.child(key), shown, why);
             errors.extend(seccomp_errors(value).into_iter().map(invalid));
         } else if let Some(container) = key.strip_prefix(APPARMOR) {

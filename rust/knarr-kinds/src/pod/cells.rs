@@ -139,7 +139,7 @@ pub fn restarts_cell(row: &Row<'_>) -> Value {
 }
 
 pub fn ip_cell(row: &Row<'_>) -> Value {
-    let first = row.object.list_at(&["status", "podIPs"]).first().map(|p| p.str_at(&["ip"])).unwrap_or_default();
+    let first = row.object.list_at(&["status", "podIPs"]).first().map_or_default(|p| p.str_at(&["ip"]));
     if first.is_empty() { "<none>" } else { first }.into()
 }
 

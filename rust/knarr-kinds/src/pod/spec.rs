@@ -24,7 +24,7 @@ pub fn validate_dns_searches(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if search == "." {
             continue;
         }
-        let name = search.strip_suffix('.').unwrap_or(search);
+        let name = search.trim_suffix('.');
         check_format(formats::validate_underscore_subdomain, name, &scope.path.index(index), errors);
     }
 }
@@ -56,7 +56,7 @@ pub fn validate_affinity_namespaces(scope: &Scope<'_>, errors: &mut Vec<FieldErr
         let name = name.as_str().unwrap_or("");
         for message in formats::validate_dns1123_label(name) {
             let path = scope.path.text();
-            errors.push(FieldError::invalid(path.strip_suffix('s').unwrap_or(&path), name, message));
+            errors.push(FieldError::invalid(path.trim_suffix('s'), name, message));
         }
     }
 }

@@ -61,7 +61,7 @@ pub fn add_usage(request: &AdmissionRequest<'_>, claim: &Value, reads: Reads<'_>
             *sum = sum.saturating_add(devices);
         }
     }
-    let charged = verified_pod(request, claim, reads).map(pod_usage).unwrap_or_default();
+    let charged = verified_pod(request, claim, reads).map_or_default(pod_usage);
     for (name, devices) in requested {
         let rest = devices.saturating_sub(charged.get(&name).copied().unwrap_or(0));
         usage.insert(name, rest.max(0));

@@ -184,7 +184,7 @@ fn validate_scopes_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Formats usage as `pods: 1/3, ...`. With `limits`, shows only the `limits.*` resources; otherwise all others.
 fn usage_cell(row: &Row<'_>, limits: bool) -> Value {
     let map = |field: &str| row.object.path(&["status", field]).and_then(Value::as_map);
-    let hard = map("hard").map(Map::sorted_entries).unwrap_or_default();
+    let hard = map("hard").map_or_default(Map::sorted_entries);
     let text = |value: Option<&Value>| value.and_then(Value::as_str).unwrap_or("0").to_owned();
     let lines = hard.into_iter().filter(|(name, _)| name.starts_with("limits.") == limits).map(|(name, most)| {
         format!("{name}: {}/{}", text(map("used").and_then(|used| used.get(name))), text(Some(most)))

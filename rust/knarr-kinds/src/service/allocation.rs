@@ -135,7 +135,7 @@ impl Behavior for ServiceAllocator {
         if !subresource.is_empty() {
             return Ok(AllocationChanges::default());
         }
-        let held = old.map(allocated_keys).unwrap_or_default();
+        let held = old.map_or_default(allocated_keys);
         let holder = format!("{}/{}", metadata::text(new, "namespace"), metadata::name(new));
         let mut allocation = Allocation {
             allocator: self,

@@ -17,7 +17,7 @@ impl Plugin for DenyExternalIps {
         if request.operation == Operation::Delete || !request.subresource.is_empty() {
             return Ok(());
         }
-        let before = request.old.map(external_ips).unwrap_or_default();
+        let before = request.old.map_or_default(external_ips);
         match external_ips(object).iter().all(|address| before.contains(address)) {
             true => Ok(()),
             false => Err(request.forbidden(object, format_args!("Use of external IPs is denied by admission control"))),

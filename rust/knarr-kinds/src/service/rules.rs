@@ -187,7 +187,7 @@ fn check_unchanged(scope: &Scope<'_>, field: &str, singular: &str, errors: &mut 
 /// Checks that `externalName` is a DNS name, with an optional trailing dot.
 pub fn validate_external_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("");
-    let name = name.strip_suffix('.').unwrap_or(name);
+    let name = name.trim_suffix('.');
     for message in formats::validate_dns1123_subdomain(name) {
         errors.push(FieldError::invalid(scope.path.text(), name, message));
     }

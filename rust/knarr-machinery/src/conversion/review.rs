@@ -100,7 +100,7 @@ impl<'a> Review<'a> {
     fn validate_converted(&self, index: usize, before: &Value, after: &Value) -> Result<(), String> {
         let text = |object: &Value, path: &[&str]| object.str_at(path).to_owned();
         if text(after, &["kind"]).is_empty() {
-            let object = String::from_utf8_lossy(&json::to_vec(after)).into_owned();
+            let object = String::from_utf8_lossy_owned(json::to_vec(after));
             return Err(format!("Object 'Kind' is missing in '{object}'"));
         }
         let given = text(after, &["apiVersion"]);

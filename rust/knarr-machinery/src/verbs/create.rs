@@ -152,7 +152,7 @@ pub(crate) async fn create_object(
                 names += 1;
                 state.identity.forget_name();
                 if !generates || names == NAME_TRIES {
-                    let existing = existing.map(|record| record.value.clone()).unwrap_or_default();
+                    let existing = existing.map_or_default(|record| record.value.clone());
                     return Err(already_exists(request, &name, &existing, generates));
                 }
             }

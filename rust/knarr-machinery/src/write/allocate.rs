@@ -41,7 +41,7 @@ impl Cluster for Machinery {
             found.push(String::from_utf8_lossy(&key[from.len()..]).into_owned());
             true
         });
-        visited.map(|_| found).unwrap_or_default()
+        visited.map_or_default(|_| found)
     }
 
     fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>> {

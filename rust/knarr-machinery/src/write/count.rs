@@ -87,7 +87,7 @@ impl Machinery {
     ) -> Result<(), Status> {
         let mut changes: BTreeMap<String, (i64, i64)> = BTreeMap::new();
         for (object, sign) in [(new, 1), (old, -1)] {
-            for count in object.map(|object| plugin.counts(admission, object, found)).unwrap_or_default() {
+            for count in object.map_or_default(|object| plugin.counts(admission, object, found)) {
                 let change = changes.entry(count.counter).or_insert((0, count.max));
                 change.0 += sign * count.amount;
             }

@@ -271,14 +271,14 @@ pub(crate) fn decode_error(shown: &str, why: &str) -> Status {
 /// successful patches need not keep a copy.
 fn render_patched_document(request: &Request, old: &Value, patch: &Patch) -> String {
     let strategic = |doc, _| Ok(doc);
-    let value = patch.patch_document(old, strategic).map(|(value, _)| value).unwrap_or_default();
+    let value = patch.patch_document(old, strategic).map_or_default(|(value, _)| value);
     let mut whole = Map::new();
     whole.insert("apiVersion", request.kind.api_version.as_str());
     whole.insert("kind", request.kind.compiled.kind.as_str());
     for (name, field) in value.as_map().into_iter().flat_map(Map::iter) {
         whole.insert(name.clone(), field.clone());
     }
-    String::from_utf8_lossy(&knarr_value::json::to_vec(&Value::Map(whole))).into_owned()
+    String::from_utf8_lossy_owned(knarr_value::json::to_vec(&Value::Map(whole)))
 }
 
 fn patch_error(error: PatchError) -> Status {

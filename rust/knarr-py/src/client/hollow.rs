@@ -290,7 +290,7 @@ impl Track {
     #[new]
     #[pyo3(signature = (transport, path, *, pods=None))]
     fn new(transport: &Bound<'_, Transport>, path: &str, pods: Option<(Vec<String>, String)>) -> PyResult<Self> {
-        let scope = pods.map(|(namespaces, node_prefix)| PodScope { namespaces, node_prefix }).unwrap_or_default();
+        let scope = pods.map_or_default(|(namespaces, node_prefix)| PodScope { namespaces, node_prefix });
         let _inside = runtime()?.enter();
         Ok(Self(knarr_hollow::Tracker::new(transport.get().client.clone(), path, scope)))
     }

@@ -75,7 +75,7 @@ impl Scheduler {
 
     /// The scheduler's metrics in Prometheus' format; empty once it has stopped.
     fn metrics(&self) -> String {
-        self.0.lock().as_ref().map(|thread| thread.metrics.render()).unwrap_or_default()
+        self.0.lock().as_ref().map_or_default(|thread| thread.metrics.render())
     }
 
     /// Stop the thread. Does nothing if it has already stopped.

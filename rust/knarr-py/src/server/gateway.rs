@@ -139,7 +139,7 @@ impl Gateway {
     /// Remove the handler for `method` at `pattern`. Raises KeyError if there is none.
     fn remove_route(&self, method: &str, pattern: &str) -> PyResult<()> {
         let removed = self.core.cold.remove(method, pattern);
-        removed.then_some(()).ok_or_else(|| PyKeyError::new_err(format!("{method} {pattern} is not answered")))
+        removed.ok_or_else(|| PyKeyError::new_err(format!("{method} {pattern} is not answered")))
     }
 
     /// Serve `documents`, each a (content_type, body), at `path`. Clients without a preference get the first document.

@@ -97,7 +97,7 @@ pub fn from_python(object: &Bound<'_, PyAny>) -> PyResult<Value> {
         }
         let py = object.py();
         let path: String = path.into_iter().rev().collect();
-        let message = format!("{}: {}", path.strip_prefix('.').unwrap_or(&path), error.value(py));
+        let message = format!("{}: {}", path.trim_prefix('.'), error.value(py));
         PyErr::from_type(error.get_type(py), message)
     })
 }

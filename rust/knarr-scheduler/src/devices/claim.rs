@@ -64,7 +64,7 @@ impl StoredClaim {
         let finalizers = object.list_at(&["metadata", "finalizers"]).iter().filter_map(Value::as_str);
         StoredClaim {
             parsed: Arc::new(Claim::from_value(object)),
-            spec: specs.intern(Arc::new(object.get("spec").map(json::to_vec).unwrap_or_default())),
+            spec: specs.intern(Arc::new(object.get("spec").map_or_default(json::to_vec))),
             version: object.str_at(&["metadata", "resourceVersion"]).into(),
             owner: controller_reference(object).map(Consumer::from_reference),
             is_deleting: present(&["metadata", "deletionTimestamp"]).is_some(),

@@ -52,7 +52,7 @@ impl Scheduler {
         feasible.iter().enumerate().for_each(|(position, at)| positions[at.index()] = Some(position));
         let seen = nodes.live.ones().map(|index| {
             let at = Ordinal(index as u32);
-            let scores = positions[index].map_or_else(Vec::new, |position| {
+            let scores = positions[index].map_or_default(|position| {
                 columns.iter().map(|(plugin, column)| (plugin.clone(), column[position])).collect()
             });
             let reasons = match positions[index] {

@@ -58,7 +58,7 @@ impl Scheduler {
 
     /// The name of the profile for pods that name none.
     pub fn default_profile(&self) -> Str {
-        self.profiles.first().map(|(profile, _)| profile.name.clone()).unwrap_or_default()
+        self.profiles.first().map_or_default(|(profile, _)| profile.name.clone())
     }
 
     pub fn has_pod(&self, namespace: &str, name: &str) -> bool {

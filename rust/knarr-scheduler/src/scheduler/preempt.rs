@@ -151,7 +151,7 @@ impl Scheduler {
         priority: i64,
         is_cacheable: bool,
     ) -> Result<(Ordinal, Vec<Assignment>), String> {
-        let current_version = request.map(|request| self.state_version(request)).unwrap_or_default();
+        let current_version = request.map_or_default(|request| self.state_version(request));
         let Scheduler { state, profiles, pods, budgets, start, .. } = self;
         let mut reasons: HashMap<String, usize> = HashMap::default();
         let mut found: Vec<(Ordinal, PreemptionCost)> = Vec::new();

@@ -63,7 +63,7 @@ impl Claim {
         let selector = |selector| LabelSelector::from_value(selector).unwrap_or_else(|_| LabelSelector::nothing());
         Claim {
             id: ObjectVersion::from_object(name, object),
-            controller: controller_reference(object).map(|owner| Str::from(owner.str_at(&["uid"]))).unwrap_or_default(),
+            controller: controller_reference(object).map_or_default(|owner| Str::from(owner.str_at(&["uid"]))),
             bound: !volume.is_empty() && (completed || phase == "Bound"),
             volume,
             phase,
@@ -141,7 +141,7 @@ impl Volume {
             block: object.str_at(&["spec", "volumeMode"]) == "Block",
             attributes_class: Str::from(object.str_at(&["spec", "volumeAttributesClassName"])),
             storage: quantity_at(object, &["spec", "capacity", "storage"]).unwrap_or_else(|| Quantity::new(0)),
-            zones: labels.map(volume_zone::parse_zone_labels).unwrap_or_default(),
+            zones: labels.map_or_default(volume_zone::parse_zone_labels),
             labels: labels.cloned().unwrap_or_default(),
             attachment: non_null(object, &["spec", "csi"]).map(|csi| (text(csi, "driver"), text(csi, "volumeHandle"))),
         }

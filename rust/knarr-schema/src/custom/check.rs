@@ -120,7 +120,7 @@ impl Validator<'_> {
     }
 
     fn field_path(&self, path: &str) -> String {
-        let path = path.strip_prefix('.').unwrap_or(path);
+        let path = path.trim_prefix('.');
         match (self.prefix, path) {
             ("", "") => "<nil>".to_owned(),
             ("", path) => path.to_owned(),

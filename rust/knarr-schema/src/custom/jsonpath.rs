@@ -357,12 +357,11 @@ impl<'t> Parser<'t> {
             let paths = text.split(',').map(|part| self.parse_nested(&format!("[{}]", part.trim_matches(' '))));
             return Ok(vec![Step::Union(paths.collect::<Result<_, _>>()?)]);
         }
-        if let Some(key) = text.strip_prefix('\'').and_then(|key| key.strip_suffix('\'')).filter(|k| !k.contains('\''))
-        {
+        if let Some(key) = text.strip_circumfix('\'', '\'').filter(|k| !k.contains('\'')) {
             return self.parse_nested(&format!(".{key}"));
         }
         let parts: Vec<&str> = if text == "*" { ":" } else { text }.split(':').collect();
-        let is_number = |part: &&str| part.strip_prefix('-').unwrap_or(part).bytes().all(|c| c.is_ascii_digit());
+        let is_number = |part: &&str| part.trim_prefix('-').bytes().all(|c| c.is_ascii_digit());
         if parts.len() > 3 || !parts.iter().all(is_number) {
             return Err(format!("invalid array index {text}"));
         }
@@ -399,7 +398,7 @@ impl<'t> Parser<'t> {
 /// Strips single or double quotes and decodes Go's escapes.
 pub fn unquote(text: &str) -> Option<String> {
     let quote = text.chars().next()?;
-    let (mut rest, mut content) = (text.strip_prefix(quote)?.strip_suffix(quote)?, String::new());
+    let (mut rest, mut content) = (text.strip_circumfix(quote, quote)?, String::new());
     while let Some(at) = rest.find(['\\', quote]) {
         content += &rest[..at];
         rest = rest[at..].strip_prefix('\\')?;

@@ -199,7 +199,7 @@ impl NodeBuilder {
         let text = |name: &str| schema.get(name).and_then(Value::as_str).unwrap_or("");
         let preserve = flag("x-kubernetes-preserve-unknown-fields");
         let open = open || preserve;
-        let declared = schema.get("properties").and_then(Value::as_map).map(Map::sorted_entries).unwrap_or_default();
+        let declared = schema.get("properties").and_then(Value::as_map).map_or_default(Map::sorted_entries);
         let properties =
             declared.into_iter().map(|(name, inner)| (name.clone(), self.build_node(inner, open))).collect();
         let additional = match schema.get("additionalProperties") {

@@ -210,9 +210,7 @@ pub fn decode_metadata(
         return Ok(Value::Map(Map::new()));
     }
     let decoded = decode(types, meta, "ObjectMeta", given)?;
-    let name = |text: &String| {
-        text.strip_prefix("unknown field \"").and_then(|text| text.strip_suffix('"')).map(str::to_owned)
-    };
+    let name = |text: &String| text.strip_circumfix("unknown field \"", '"').map(str::to_owned);
     unknown.extend(decoded.unknown.iter().filter_map(name).map(|name| format!("{place}.{name}")));
     Ok(decoded.value)
 }

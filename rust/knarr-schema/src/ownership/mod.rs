@@ -160,7 +160,7 @@ fn compare_objects(schema: Schema<'_>, old: &Value, new: &Value) -> walk::Differ
 }
 
 fn starting_entries(given: Option<Value>, stored: Option<&[Value]>, is_subresource: bool) -> Vec<Value> {
-    let from_live = || stored.map(<[Value]>::to_vec).unwrap_or_default();
+    let from_live = || stored.map_or_default(<[Value]>::to_vec);
     let Some(Value::List(given)) = given else { return from_live() };
     if is_subresource {
         return from_live();

@@ -37,7 +37,7 @@ fn managed(object: &Value) -> Value {
 
 /// Returns the managedFields entries, each with a mark instead of its timestamp: "none", "kept" or "set".
 fn entries_with_marked_times(object: &Value, live: Option<&Value>) -> Vec<(Value, &'static str)> {
-    let old = live.map(managed).unwrap_or_default();
+    let old = live.map_or_default(managed);
     let old = old.as_list().unwrap_or_default().to_vec();
     let mut out: Vec<(Value, &'static str)> = managed(object)
         .as_list()

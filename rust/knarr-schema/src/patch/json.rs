@@ -199,7 +199,7 @@ fn unescape_pointer(part: &str) -> String {
 }
 
 fn parse_index(key: &str) -> Result<i64, OperationError> {
-    let digits = key.strip_prefix(['-', '+']).unwrap_or(key);
+    let digits = key.trim_prefix(['-', '+']);
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return Err(format!("strconv.Atoi: parsing {}: invalid syntax", crate::error::quote(key)));
     }

@@ -28,7 +28,7 @@ impl ValueRef {
         };
         let path = text.trim_start_matches('$');
         let dollars = text.len() - path.len();
-        let path = path.strip_prefix('.').unwrap_or(path);
+        let path = path.trim_prefix('.');
         let named = |step| match step {
             Step::Field(name) | Step::Key(name) => Ok(name),
             _ => Err(CompileError::new(at, format!("{text:?} names more than one value"))),

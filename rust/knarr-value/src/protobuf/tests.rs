@@ -18,7 +18,7 @@ fn golden() -> PathBuf {
         home.unwrap_or_else(|| PathBuf::from(std::env::var_os("HOME").expect("HOME")).join("go")).join("pkg/mod")
     });
     let source = include_str!("../../../../python/knarr/kits/api_level.py");
-    let version = source.lines().find_map(|line| line.strip_prefix("KUBERNETES = \"1.")?.strip_suffix('"')).unwrap();
+    let version = source.lines().find_map(|line| line.strip_circumfix("KUBERNETES = \"1.", '"')).unwrap();
     cache.join(format!("k8s.io/api@v0.{version}/testdata/HEAD"))
 }
 

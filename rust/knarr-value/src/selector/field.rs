@@ -46,7 +46,7 @@ impl FieldSelector {
             };
             let (field, op, value) = match left.strip_suffix('!') {
                 Some(field) => (field, FieldOp::NotEquals, right),
-                None => (left, FieldOp::Equals, right.strip_prefix('=').unwrap_or(right)),
+                None => (left, FieldOp::Equals, right.trim_prefix('=')),
             };
             terms.push(FieldTerm { field: field.into(), op, value: unescape(value)?.into() });
         }

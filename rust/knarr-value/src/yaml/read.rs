@@ -69,7 +69,7 @@ impl Node {
 
     /// Returns the tag without the core prefix: `int` for `!!int`. Other tags are unchanged.
     fn short_tag(&self) -> Option<&str> {
-        self.tag.as_deref().map(|tag| tag.strip_prefix(CORE_TAG_PREFIX).unwrap_or(tag))
+        self.tag.as_deref().map(|tag| tag.trim_prefix(CORE_TAG_PREFIX))
     }
 
     fn is_merge_key(&self) -> bool {
@@ -284,7 +284,7 @@ fn parse_integer(text: &str) -> Option<Value> {
 
 /// Parses `[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?`. A whole number becomes an integer, as in JSON.
 fn parse_float(text: &str) -> Option<Value> {
-    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let unsigned = text.trim_prefix(['+', '-']);
     let (mantissa, exponent) = match unsigned.find(['e', 'E']) {
         Some(at) => (&unsigned[..at], Some(&unsigned[at + 1..])),
         None => (unsigned, None),
@@ -295,7 +295,7 @@ fn parse_float(text: &str) -> Option<Value> {
         Some((whole, fraction)) => digits(whole) && digits(fraction),
         None => !mantissa.is_empty() && digits(mantissa),
     } && exponent.is_none_or(|e| {
-        let e = e.strip_prefix(['+', '-']).unwrap_or(e);
+        let e = e.trim_prefix(['+', '-']);
         !e.is_empty() && digits(e)
     });
     let f = if good { text.parse::<f64>().ok().filter(|f| f.is_finite())? } else { return None };

@@ -108,7 +108,7 @@ impl<'t> Parser<'t> {
             self.tokens.take()?;
             needs_start = true;
             if let ["TAG", handle, prefix] = line.split_whitespace().take(3).collect::<Vec<_>>()[..] {
-                self.handles.insert(handle.strip_prefix('!').unwrap_or(handle), prefix);
+                self.handles.insert(handle.trim_prefix('!'), prefix);
             }
         }
         let start = self.tokens.take_if(&Token::DocumentStart)?;

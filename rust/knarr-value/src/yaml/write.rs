@@ -165,7 +165,7 @@ fn compare_keys(a: &str, b: &str) -> Ordering {
 
 /// Whether older parsers read this as a base-60 number: go-yaml's `[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?`.
 fn is_base60(s: &str) -> bool {
-    let s = s.strip_prefix(['+', '-']).unwrap_or(s);
+    let s = s.trim_prefix(['+', '-']);
     let mut parts = s.split(':');
     let first = parts.next().unwrap_or("");
     let head =
@@ -303,7 +303,7 @@ fn write_literal_block(s: &str, indent: usize, out: &mut String) {
     } else if s == "\n" || s.ends_with("\n\n") {
         out.push('+');
     }
-    for line in s.strip_suffix('\n').unwrap_or(s).split('\n') {
+    for line in s.trim_suffix('\n').split('\n') {
         out.push('\n');
         if !line.is_empty() {
             write_spaces(out, indent);

@@ -25,7 +25,7 @@ impl View {
     }
 
     pub(crate) fn take_ownership_changes(&mut self) -> OwnershipChanges {
-        self.ownership_changes.as_mut().map(|(_, changes)| std::mem::take(changes)).unwrap_or_default()
+        self.ownership_changes.as_mut().map_or_default(|(_, changes)| std::mem::take(changes))
     }
 
     pub(crate) fn stop_tracking_ownership(&mut self) {

@@ -66,7 +66,11 @@ impl WakeQueue {
 
     /// Wakes one batch per poll, until dropped. Only one such future may run at a time.
     pub async fn wake_in_batches(&self) {
-        let _rest = PacerGuard(self);
+        // Wake all remaining watchers when the pacing task ends.
+        let _guard = std::mem::DropGuard::new((), |()| {
+            let queue = std::mem::take(&mut *self.0.lock());
+            queue.pending.into_iter().for_each(PendingWake::wake);
+        });
         poll_fn(|cx| self.wake_batch(cx)).await
     }
 
@@ -83,16 +87,6 @@ impl WakeQueue {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
-    }
-}
-
-/// Wakes all remaining watchers when the pacing task ends.
-struct PacerGuard<'a>(&'a WakeQueue);
-
-impl Drop for PacerGuard<'_> {
-    fn drop(&mut self) {
-        let queue = std::mem::take(&mut *self.0.0.lock());
-        queue.pending.into_iter().for_each(PendingWake::wake);
     }
 }
 

@@ -186,7 +186,7 @@ impl KeySource {
     /// `discovery` is the URL of the discovery document, or empty for the issuer's well-known URL.
     pub fn new(issuer: &str, discovery: &str, tls: Arc<ClientConfig>) -> Self {
         let discovery = match discovery {
-            "" => format!("{}/.well-known/openid-configuration", issuer.strip_suffix('/').unwrap_or(issuer)),
+            "" => format!("{}/.well-known/openid-configuration", issuer.trim_suffix('/')),
             given => given.to_owned(),
         };
         Self { issuer: issuer.to_owned(), discovery, tls }

@@ -94,7 +94,7 @@ fn added_hosts<'v>(
     if !writes_object(request) || !ROUTES.contains(&(request.group, request.resource)) {
         return BTreeSet::new();
     }
-    let before = request.old.map(|old| routed_hosts(request.resource, old)).unwrap_or_default();
+    let before = request.old.map_or_default(|old| routed_hosts(request.resource, old));
     let mut added = routed_hosts(request.resource, route);
     added.retain(|host| !before.contains(host) && !grant.is_some_and(|grant| grant.has_exact_name(host)));
     added

@@ -93,7 +93,7 @@ fn served_entries(namespace: &str, ingress: &Value, classes: &[&str]) -> Vec<Ent
 
 /// The entries that a write adds. A conflict that is already stored does not block other changes.
 fn added_entries(request: &AdmissionRequest<'_>, ingress: &Value, classes: &[&str]) -> Vec<Entry> {
-    let before = request.old.map(|old| served_entries(request.namespace, old, classes)).unwrap_or_default();
+    let before = request.old.map_or_default(|old| served_entries(request.namespace, old, classes));
     let mut added = served_entries(request.namespace, ingress, classes);
     added.retain(|entry| before.binary_search(entry).is_err());
     added
