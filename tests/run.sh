@@ -41,9 +41,7 @@ export QUICK_BUILD=1 GOGC=400
 export FORK_COMMANDS="${FORK_COMMANDS:-1}"
 cores=$(nproc)
 [ "$cores" -le 7 ] || cores=7 # tests/support/clusters.py has ports for 16 processes
-CARGO_TEST='cargo test --config build.rustc-wrapper="tests/support/rustc.sh" --release --locked -q'
-CRATES=--workspace # knarr-py has no tests, but without its features cargo would build much of the core again.
-CLIPPY='cargo clippy --release --locked --workspace --all-targets -q -- -D warnings'
+CRATE_TESTS='sh tests/support/crate_tests.sh' # Their compilation is also the run of clippy.
 # These modules have the golden objects, and the sources of the generated tables.
 kubernetes=$(kubernetes_version)
 GO_MODULES="$(printf "k8s.io/%s@v0.${kubernetes#1.} " api apimachinery apiextensions-apiserver kube-aggregator metrics)k8s.io/kubernetes@v$kubernetes"
@@ -116,14 +114,12 @@ prepare_all() {
     install_system_packages &
     installer=$!
     ! is_selected unit system lint tidy cluster quick long || use_python
-    ! is_expected lint quick || in_advance $CLIPPY
     # Python's tests often wait for other processes, so the Rust tests compile meanwhile.
-    ! is_expected rust || in_advance $CARGO_TEST $CRATES --tests --no-run
+    ! is_expected lint quick rust || in_advance $CRATE_TESTS --no-run
     wait $installer
     ! is_selected quick tidy rust || "$go" mod download $GO_MODULES
 }
 
-cargo_test() { $CARGO_TEST "$@" --no-run --message-format=json-render-diagnostics | sh tests/support/crate_tests.sh; }
 # pytest WORKERS ARGUMENT ...: the time limit only ends a test that hangs. pytest then prints a traceback.
 pytest() {
     workers=${WORKERS:-$1}
@@ -147,7 +143,7 @@ lint_other_languages() {
         "$(program_path actionlint)" -shellcheck= -pyflakes= .github/workflows/*.yml &&
         "$(program_path cargo-deny)" --locked check bans licenses sources &&
         sh python/dashboard-ui/build.sh --check &&
-        $CLIPPY
+        $CRATE_TESTS --no-run
 }
 run_lint() {
     lint_python &
@@ -160,12 +156,12 @@ run_lint() {
 prepare_rust() {
     get_programs allocator-cases
     use_etcd
-    $CARGO_TEST $CRATES --tests --no-run
+    $CRATE_TESTS --no-run
 }
-run_rust() { cargo_test $CRATES --tests; }
+run_rust() { $CRATE_TESTS; }
 
-prepare_sim() { $CARGO_TEST -p knarr-sim --no-run; }
-run_sim() { cargo_test -p knarr-sim; }
+prepare_sim() { $CRATE_TESTS --no-run -p knarr-sim; }
+run_sim() { $CRATE_TESTS -p knarr-sim; }
 
 prepare_unit() { :; }
 run_unit() { pytest $((cores + 1)) tests/unit; }
@@ -214,11 +210,8 @@ run_long() (
     cluster_tests $((cores * 2)) long
 )
 
-prepare_quick() {
-    prepare_lint
-    $CARGO_TEST $CRATES --lib --no-run
-}
-run_quick() { run_lint && cargo_test $CRATES --lib && pytest $((cores + 1)) -m 'not slow' tests/unit tests/tidy; }
+prepare_quick() { prepare_lint; }
+run_quick() { run_lint && $CRATE_TESTS --workspace --lib && pytest $((cores + 1)) -m 'not slow' tests/unit tests/tidy; }
 
 start=$(date +%s)
 testing=0
