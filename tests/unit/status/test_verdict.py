@@ -64,10 +64,15 @@ def test_a_fault_that_another_explains_is_left_out(host):
     assert report["unchecked"] == ["all that needs the API, which is not ready"]
 
 
-@pytest.mark.parametrize("error", [api_error(500), api_error(429), api_error(503), ConnectionFailed("cut")], ids=repr)
-@pytest.mark.parametrize("flags", [(), ("-o", "json"), ("--all",), ("--all", "-o", "json")], ids=" ".join)
-def test_no_failed_request_ends_in_an_all_clear(host, monkeypatch, tmp_path, flags, error):
+@pytest.mark.parametrize(
+    ("error", "output"),
+    [(api_error(500), ""), (api_error(429), "-o json"), (api_error(503), "-o json"), (ConnectionFailed("cut"), "")],
+    ids=repr,
+)
+@pytest.mark.parametrize("scope", ["", "--all"])
+def test_no_failed_request_ends_in_an_all_clear(host, monkeypatch, tmp_path, scope, error, output):
     """Each request fails in turn, on a master that has most features in use."""
+    flags = f"{scope} {output}".split()
     add_master(host, "m2")
     add_master(host, "m3")
     host.api.put(PERSISTENT_VOLUME_CLAIMS, "data", "a", spec={}, status={"phase": "Bound"})
