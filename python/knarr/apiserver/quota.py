@@ -1,6 +1,6 @@
 """The masters agree on the store's quota: each publishes its own value in the store, and all use the smallest.
 
-The core enforces the quota (`rust/knarr-machinery/src/quota.rs`). A master of an earlier release publishes no value.
+The core enforces the quota (`rust/knarr-machinery/src/quota.rs`).
 """
 
 import json

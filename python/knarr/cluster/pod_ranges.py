@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 
 NAMESPACE_PATH = f"/api/v1/namespaces/{NAMESPACE}"
 MASTER_HINT, OTHER_RANGE_HINT = "run it on a master", "use another range"
-"""An annotation that every agent sets, and no kubelet."""
 RESERVED = tuple(map(IPv4Network, ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4")))
 WARNING_SHARE = 0.8
 FEW_RANGES_LEFT = FaultType("FewPodRangesLeft", "warning")

@@ -13,7 +13,7 @@ State = Literal[
     "pulling",
     "absent",  # The node lacks the image, and was not asked to pull it.
     "failed",
-    "unknown",  # The node was not reached, or runs an earlier release.
+    "unknown",  # The node was not reached, or runs a kubelet.
 ]
 
 

@@ -5,7 +5,7 @@ The load balancer keeps a record in a condition, because the owner of a Service 
     Its ports on the nodes: TCP/80, TCP/443. Checksum of its addresses: 5d41402a
 
 The ports stay in the record even while the Service has no address. The checksum tells knarr's addresses from another
-controller's. Release 0.4 and earlier ones neither write nor update the record.
+controller's. A Service that 0.4 or an earlier release has stored has no record.
 
 A condition has no custom fields, and any annotation could be forged. So the values are in fixed places of the
 condition's message: a value follows the last colon, and ports are PROTOCOL/NUMBER anywhere. Readers ignore the other

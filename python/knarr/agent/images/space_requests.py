@@ -26,7 +26,7 @@ lazy from .sync import LoadedImages
 log = logging.getLogger(__name__)
 
 RESPONSE_SECONDS = 60.0
-"""Masters of earlier releases never respond."""
+"""The masters may be down."""
 REMOVAL_SECONDS = 300.0
 """A running transfer delays the removal."""
 POLL_SECONDS = 0.05

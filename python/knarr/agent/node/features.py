@@ -10,7 +10,7 @@ DECLARED_FEATURES = (
     "InPlacePodVerticalScalingInitContainers",
     "RestartAllContainersOnContainerExits",
 )
-"""The scheduler and the admission of resizes keep pods that need one of these away from older agents."""
+"""The scheduler and the admission of resizes keep pods that need one of these away from nodes that lack it."""
 
 
 def runtime_handlers(info: RuntimeInfo) -> list[dict[str, Any]]:

@@ -64,7 +64,7 @@ class ReleaseActions(PodActions):
     def _read_gate(self) -> None:
         """Read the gate from the pod's annotation.
 
-        The gate never holds a pod that is already ready, such as a pod that an agent of knarr 0.5 started.
+        The gate never holds a pod that is already ready.
         """
         text = (self.pod["metadata"].get("annotations") or {}).get(GATE)
         if text == self._gate_text:

@@ -177,8 +177,8 @@ def _ask(context: RouteContext, node: Object, namespace: str, body: bytes, count
         answer = fetch_from_agent(context.pki_dir, node, path, response_seconds=_RESPONSE_SECONDS, body=body)
         return [each | {"node": name_of(node)} for each in json.loads(answer)]
     except OSError as error:
-        is_older = isinstance(error, AgentRefused) and error.code in (404, 405)
-        why = "it runs an earlier release of knarr, or a kubelet" if is_older else str(error)
+        is_kubelet = isinstance(error, AgentRefused) and error.code in (404, 405)
+        why = "it runs a kubelet" if is_kubelet else str(error)
         return [ImageReport(name_of(node), "unknown", why)._asdict()] * count
 
 

@@ -1,9 +1,7 @@
 """The manifests directory and the directories of admission manifests, as members of a snapshot.
 
-    directories.json          a `Directory` for each
-    directories/N/NAME        a file of the Nth directory. A large one continues in NAME.1, NAME.2, ...
-
-Release 0.5 verifies these members and then ignores them, provided that none exceeds that release's size limit.
+directories.json          a `Directory` for each
+directories/N/NAME        a file of the Nth directory. A large one continues in NAME.1, NAME.2, ...
 """
 
 import json

@@ -56,10 +56,7 @@ class PoolService(ObjectRow):
 
     @property
     def families(self) -> list[Family]:
-        """The Service's families.
-
-        IPv4 comes first, because release 0.4 looks for the pool's address only at the start of the status.
-        """
+        """The Service's families, IPv4 first."""
         return [each for each in FAMILIES if each.name in (self.family_names or ())] or [IPV4]
 
     @property

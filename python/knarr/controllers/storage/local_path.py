@@ -239,8 +239,8 @@ def _reason_to_wait(views: Views, claim: Claim, node: Node, now: datetime) -> Ev
         return Event(regarding, "WaitingForNodes", text)
     if overdue := _forgotten_volumes.overdue_nodes(views, now):
         text = (
-            f"node {format_names(overdue)} has been down since the cluster was restored or recovered, and may have"
-            " earlier data of this claim; start that host. Only if it is lost for good,"
+            f"node {format_names(overdue)} has not reported since the cluster was restored or recovered, and may have"
+            " earlier data of this claim; start or repair that host. Only if it is lost for good,"
             f" run `{command('knarr host remove {}', overdue[0])}`, and the claim starts empty"
         )
         return Event(regarding, "WaitingForNodes", text, "Warning")

@@ -15,7 +15,7 @@ from knarr.network.values import Warn, ignore_warning, parse_each
 
 NAMESPACE, ANNOTATION = "kube-system", "knarr.dev/pod-ranges"
 FOLLOWS_RANGES_ANNOTATION = "knarr.dev/follows-pod-ranges"
-"""The annotation of a Node whose agent reads the added ranges."""
+"""Every agent sets this annotation. Without it on each Node, a master of 0.6 refuses to add a range."""
 PREFIX_MIN = 8
 
 

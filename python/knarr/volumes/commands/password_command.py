@@ -10,7 +10,6 @@ from knarr.cluster.api.admin_client import SECONDS_MAX, call, translate_api_erro
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.volume_backup_settings import parse_password
-from knarr.kits.text.wording import format_names
 from knarr.volumes.master import masters, password, tasks
 from knarr.volumes.master.password import PASSWORD_FILE
 from knarr.volumes.master.repository import Repository
@@ -86,15 +85,10 @@ async def _opens_a_repository(config: Config, target: Target) -> bool:
 
 
 def _require_no_other_reader(config: Config, note: password.Note) -> None:
-    """Raises Refusal if others still need the password file.
-
-    If this cluster is a restored copy, the original cluster needs the file. Any master of release 0.5 needs it too.
-    """
+    """Raises Refusal if this cluster is a restored copy, because the original still needs the password file."""
     own = identity.cluster_id(config)
     if own.startswith(identity.COPY_PREFIX) and note.cluster != own:
         raise Refusal("this cluster is a restored copy, and the backups are not its own", "run it in the original")
-    if old := sorted(name for name, entry in _entries(config).items() if not masters.policy_of(entry)):
-        raise Refusal(f"the knarr on {format_names(old)} reads the password only from a file", "upgrade it first")
 
 
 def _entries(config: Config) -> dict[str, str]:

@@ -93,7 +93,7 @@ class ClaimCheckpoint(_Record):
 class RestoreCheckpoint(Checkpoint, ClaimCheckpoint):
     """The checkpoint of a restore.
 
-    It is also the first claim's plan, because release 0.5 restores only one claim and stores that claim's fields at the
+    It is also the first claim's plan, because a task that 0.5 has stored has only one claim, with its fields at the
     top level.
     """
 

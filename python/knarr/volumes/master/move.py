@@ -82,7 +82,7 @@ class Move:
         except ApiError:
             return f"went into the bin of node {node} as {entry_id}, but that node does not say whether it keeps it"
         entry = next((each for each in report["bin"] if each["name"] == entry_id), None)
-        if not report.get("has_bin", True):
+        if not report["has_bin"]:
             return f"is not kept, because the bin of node {node} is switched off"
         if entry is None:
             return f"is not kept: node {node} has already deleted it from its bin"

@@ -70,7 +70,7 @@ def forecast(report: Disks, need: Need, in_use: set[str]) -> Forecast:
     for each in replaced:
         claim = need.replaced[each["name"]]
         descriptions[claim] = f"the present data of claim {claim} ({_size(each)})"
-    lost = set() if report.get("has_bin", True) else set(need.replaced.values())
+    lost = set() if report["has_bin"] else set(need.replaced.values())
     for key, disk in report["disks"].items():
         amount = need.amount if key == report.get("new_disk") else Amount()
         entries = [each for each in report["bin"] if each.get("disk") == key and each["name"] not in spared]
@@ -109,7 +109,7 @@ async def secure(context: Context, need: Need) -> set[str]:
         report = await read_node(context.client, need.node, with_sizes=True)
         in_use = await _subtract_other_tasks(context, need.node, report)
         found = forecast(report, need, in_use | tried)
-        _require_accepted(context, need, found.losses, report.get("has_bin", True))
+        _require_accepted(context, need, found.losses, report["has_bin"])
         if not found.first:
             break
         entry = found.first[0]
@@ -117,7 +117,7 @@ async def secure(context: Context, need: Need) -> set[str]:
             context.say(f"to make room, deleted {_describe(entry)} from the bin of node {need.node}")
         tried.add(entry["name"])
     warning = f"warning: node {need.node} is left low on disk space, so its bin keeps data for only an hour"
-    if found.stays_low and report.get("has_bin", True) and warning not in context.state.messages:
+    if found.stays_low and report["has_bin"] and warning not in context.state.messages:
         context.say(warning)
     return set(found.later)
 

@@ -1,14 +1,12 @@
 """Goal: the password leaves the backups only once its owner has a copy, and can always be given back.
 Method: a real target directory, and an API in memory."""
 
-import json
 import shutil
 import time
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from knarr.client.resources import CONFIG_MAPS
 from knarr.cluster.refusal import Refusal
 from knarr.status import backup_risks
 from knarr.volumes.commands import password_command
@@ -81,15 +79,12 @@ def test_a_new_cluster_gets_the_password_only_if_it_opens_the_backups(world, pas
     assert show(world.config) == copy
 
 
-@pytest.mark.parametrize("reader", ["restored copy", "only from a file", "reads the password from"])
+@pytest.mark.parametrize("reader", ["restored copy", "reads the password from"])
 def test_the_file_stays_while_somebody_needs_it(world, password_api, reader):
     copy, config = show(world.config), world.config
     if reader == "restored copy":
         config = replace(config, cluster_id="copy-0123456789")
         assert faults(config) == []
-    elif reader == "only from a file":
-        masters = {"old": json.dumps({"address": "192.0.2.1", "location": "/b"})}
-        password_api.put(CONFIG_MAPS, "knarr-volume-backups", "kube-system", data=masters)
     else:
         config = replace(config, volume_backup_password_file=str(world.root / "backups" / password.PASSWORD_FILE))
         assert faults(config) == [("warning", "PasswordBesideBackups")]

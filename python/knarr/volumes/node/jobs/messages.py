@@ -46,9 +46,9 @@ class Entry(Directory):
 class Disks(TypedDict):
     volumes: list[Directory]
     bin: list[Entry]
-    disks: NotRequired[dict[str, Disk]]
+    disks: dict[str, Disk]
     new_disk: NotRequired[str]  # the disk that gets new volumes and copies; missing while it is not mounted
-    has_bin: NotRequired[bool]  # False if entries expire at once
+    has_bin: bool  # False if entries expire at once
 
 
 # POST /volumeJobs/NAME
