@@ -27,7 +27,9 @@ def status(config: Config) -> Counts:
     if config.master:
         nodes = read(config, f"/api/v1/nodes?limit={_PAGE_SIZE}")
         counts["nodes"] = _count(nodes)
-        if too_old := [name_of(each) for each in nodes.get("items") or () if is_old_node(each)]:
+        # This host's Node looks old too, if an old release has stored it and the agent has not started since.
+        others = (each for each in nodes.get("items") or () if name_of(each) != config.node_name)
+        if too_old := [name_of(each) for each in others if is_old_node(each)]:
             counts["nodes"]["tooOld"] = too_old
     selector = "" if config.master else f"&fieldSelector=spec.nodeName={config.node_name}"
     counts["pods"] = _count(read(config, f"/api/v1/pods?limit={_PAGE_SIZE}{selector}"))

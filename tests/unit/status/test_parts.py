@@ -322,6 +322,11 @@ def test_a_host_that_is_too_old(host):
     assert "the knarr on old is older than 0.6" in host.problem()
 
 
+def test_the_node_that_an_old_release_has_stored_for_this_host_is_no_fault(host):
+    host.api.change(NODES, "m1", {"metadata": {"annotations": {AGENT_ANNOTATION: "/v"}}})
+    assert "older" not in host.problem()
+
+
 @pytest.mark.parametrize(
     ("settings", "spec", "said"),
     [
