@@ -27,7 +27,7 @@ def is_old_node(node: Object) -> bool:
 
 
 def is_old_server(git_version: str) -> bool:
-    """Whether the `gitVersion` in a response to GET /version, such as v1.37.3+knarr0.5.0, is of too old a knarr."""
+    """Whether the `gitVersion` in a response to GET /version, such as v1.30.0+knarr0.5.0, is of too old a knarr."""
     _, is_knarr, version = git_version.partition("knarr")
     return bool(is_knarr) and _numbers(version) < _numbers(OLDEST_VERSION)
 

@@ -17,8 +17,8 @@ services:
     image: example.com/db:1
     command: [sh, -c, 'trap "echo stopped >>/db/data/rows; exit" TERM; sleep 9999 & wait']
     restart: always
-    volumes: ["outer:/db"]
-volumes: {outer: }
+    volumes: ["other:/other"]
+volumes: {other: }
 """
 
 

@@ -27,7 +27,7 @@ def test_only_an_old_agents_node_is_old():
 
 
 def test_only_an_old_knarr_is_an_old_server():
-    versions = ["v1.37.3+knarr0.5.9", "v1.37.3+knarr0.6.0", "v1.37.3+knarr0.10.0", "v1.30.0+k3s1", ""]
+    versions = ["v1.30.0+knarr0.5.9", "v1.30.0+knarr0.6.0", "v1.30.0+knarr0.10.0", "v1.30.0+k3s1", ""]
     assert list(filter(is_old_server, versions)) == versions[:1]
 
 

@@ -363,7 +363,7 @@ def test_an_orphaned_network_is_removed_with_its_leftovers(machine):
 def test_only_an_old_master_that_serves_prevents_a_start(machine, config, monkeypatch, is_ready):
     (config.paths.pki / "ca.crt").touch()
     monkeypatch.setattr("knarr.cluster.store_guard.check", lambda _config: [Peer("192.0.2.2:6443", is_ready, None, 2)])
-    monkeypatch.setattr(old_masters, "send", lambda *_: {"gitVersion": "v1.37.3+knarr0.5.0"})
+    monkeypatch.setattr(old_masters, "send", lambda *_: {"gitVersion": "v1.30.0+knarr0.5.0"})
     with pytest.raises(Refusal, match=r"older than 0\.6") if is_ready else nullcontext():
         lifecycle.prepare_start(config)
     assert (CHECKS[-1] in machine.events) != is_ready
