@@ -205,7 +205,7 @@ def _kubectl_flags(flags: Iterable[Any]) -> Iterator[str]:
 def _routes() -> Iterator[str]:
     """Read from the page of endpoints. Tests compare the resources, which are left out here, with Kubernetes' own."""
     page = (ROOT / "docs" / "reference" / "endpoints.md").read_text(encoding="utf-8")
-    methods = defaultdict(list)
+    methods: defaultdict[str, list[str]] = defaultdict(list)
     for path, column in re.findall(r"^\| `(/(?!apis?/)[^`]*)` \| ([^|]+) \|", page, re.MULTILINE):
         # The node's table names no methods.
         methods[re.sub(r"{[^}]*}", "{}", path)] += column.split(", ") if column.isupper() else ["node"]

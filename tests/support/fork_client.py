@@ -3,7 +3,7 @@
 It imports only built-in modules, because `socket` and `signal` alone would double its cost.
 """
 
-import _signal
+import _signal  # type: ignore[import-not-found]
 import _socket
 import marshal
 import os

@@ -11,7 +11,8 @@ from knarr.cluster.refusal import Refusal
 from knarr.conventions.pod_claims import claim_names
 from knarr.kits.objects import annotations_of, has_ended, is_ready, name_of
 from knarr.kits.text.wording import command
-from knarr.volumes.conventions.backups import BackupResult, host_of, is_local_path
+from knarr.volumes.conventions.backups import BackupResult, is_local_path
+from knarr.volumes.conventions.backups import host_of as host_of
 
 HOSTNAME: Final = "kubernetes.io/hostname"
 CREATED: Final = "knarr.dev/directory-created"

@@ -14,7 +14,10 @@ from typing import TYPE_CHECKING, Literal, cast
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import CONFIG_MAPS
 from knarr.kits.text.timestamps import seconds_or_zero
-from knarr.volumes.conventions.tasks import LABEL, NAMESPACE, PREFIX, new_task
+from knarr.volumes.conventions.tasks import LABEL as LABEL
+from knarr.volumes.conventions.tasks import NAMESPACE as NAMESPACE
+from knarr.volumes.conventions.tasks import PREFIX as PREFIX
+from knarr.volumes.conventions.tasks import new_task
 from knarr.volumes.master.checkpoints import Checkpoint, parse_checkpoint
 
 if TYPE_CHECKING:
