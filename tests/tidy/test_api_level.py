@@ -10,6 +10,7 @@ ALLOWED = {
     "python/knarr/kits/api_level.py": "the one place",
     "tests/clients/test_old_kubectl.py": "an earlier kubectl",
     "tests/programs/get.sh": "a kube-scheduler that need not be compiled",
+    "tests/run.sh": "an earlier kubectl",
 }
 
 
