@@ -161,8 +161,7 @@ def _report_lost_addresses(config: Config, former_pool: tuple[str, ...], say: Sa
 
 
 def prepare_start(config: Config) -> None:
-    """Check for problems that would occur later, then create what the roles need. The imports here are local, because a
-    detached supervisor does not need them and should not load them."""
+    """Check for problems that would occur later, then create what the roles need."""
 
     def check_store() -> None:
         for peer in store_guard.check(config):

@@ -16,7 +16,7 @@ def command(data_dir: str | None) -> None:
     """Run the node agent in the foreground."""
 
     def start() -> None:
-        _ = agent_main  # Load the agent while the server starts.
+        _ = agent, agent_main  # Load the agent while the server starts.
         notify.wait_for_server()
         config = load(data_dir)
         log_level.follow(config)

@@ -23,6 +23,7 @@ def command(data_dir: str | None, kubeconfig: str | None, root_ca: str | None) -
         if kubeconfig is not None:
             controllers.run_for_kubeconfig(kubeconfig, root_ca)
         else:
+            _ = controllers  # Load the role while the server starts.
             load_controllers()
             notify.wait_for_server()
             config = load(data_dir)
