@@ -4,7 +4,6 @@ The commands only begin a change of the key, and wait. The masters carry the cha
 """
 
 import tempfile
-import time
 from pathlib import Path
 from typing import cast
 
@@ -16,6 +15,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say, wait_until
 from knarr.files import encryption_file
 from knarr.kits.deadline import Deadline
+from knarr.kits.polling import Polls
 from knarr.kits.system.paths import make_directory
 lazy from knarr.cluster.documents import EncryptionStatus
 
@@ -64,16 +64,17 @@ def enable(config: Config, say: Say) -> EncryptionStatus:
     with translate_api_errors("cannot enable encryption", "see docs/operating/encryption.md"):
         call(config, "POST", f"{PATH}/enable", {})
     state = await_key_change(config, say)
-    grace = Deadline(BLOCKED_SECONDS_MAX)
-    while copies := [f"{path} on {each['name']}" for each in state["masters"] for path in each["plainCopies"]]:
-        if grace.expired():
-            raise Refusal(
-                f"Secrets are encrypted, but these older copies may hold them in plain form: {', '.join(copies)}",
-                "make a new backup, then delete them or move them to a safe place",
-            )
-        time.sleep(0.2)  # The masters are checking their files again.
-        state = status(config)
-    return state
+    copies: list[str] = []
+    for _ in Polls(Deadline(BLOCKED_SECONDS_MAX), 0.2):
+        if copies:  # The masters are checking their files again.
+            state = status(config)
+        copies = [f"{path} on {each['name']}" for each in state["masters"] for path in each["plainCopies"]]
+        if not copies:
+            return state
+    raise Refusal(
+        f"Secrets are encrypted, but these older copies may hold them in plain form: {', '.join(copies)}",
+        "make a new backup, then delete them or move them to a safe place",
+    )
 
 
 def rotate(config: Config, say: Say) -> EncryptionStatus:

@@ -24,6 +24,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, RUN_LEASE_NAMESPACE, run_of, seconds_until_expiry
 from knarr.kits import clock
 from knarr.kits.objects import at, condition, is_terminating, name_of, namespace_of
+from knarr.kits.polling import Polls
 from knarr.load.fleet import Fleet
 from knarr.load.nodes import node_prefix
 from knarr.load.placement import claim_guard_name
@@ -64,18 +65,20 @@ async def clean(connection: Connection, say: Reporter) -> None:
 
 async def _find_ended_runs(client: HttpClient, say: Reporter) -> list[str]:
     runs = await find_runs(client)
+    if not any(runs.values()):
+        return sorted(runs)
     now = clock.now().timestamp()
     # Wait to see whether each Lease is renewed. A live run's Lease can look expired because of clock skew or a recent
     # server outage.
-    end = time.monotonic() + max([2 * RENEWAL_SECONDS, *(seconds_until_expiry(lease, now) for lease in runs.values())])
-    if any(runs.values()):
-        say("waiting to see whether a load test is still running")
-    while any(runs.values()) and time.monotonic() < end:
-        await asyncio.sleep(_POLL_SECONDS)
+    seconds = max([2 * RENEWAL_SECONDS, *(seconds_until_expiry(lease, now) for lease in runs.values())])
+    say("waiting to see whether a load test is still running")
+    async for _ in Polls(seconds, _POLL_SECONDS):
         async for lease in list_objects(client, LEASES, RUN_LEASE_NAMESPACE, label_selector=LABEL):
             if (before := runs.get(run := run_of(lease))) and before["spec"] != lease["spec"]:
                 say(f"the load test {run} is still running, and is left alone")
                 del runs[run]
+        if not any(runs.values()):
+            break
     return sorted(runs)
 
 

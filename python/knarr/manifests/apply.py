@@ -1,7 +1,6 @@
 """Applies objects with server-side apply, each after the objects that it depends on."""
 
 import asyncio
-import time
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -10,6 +9,7 @@ from knarr.client.errors import ApiError
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.protocol import Resource
 from knarr.files.own_files import FileError
+from knarr.kits.polling import Polls
 from knarr.manifests.reader import Manifest
 
 CRD: Final = "CustomResourceDefinition"
@@ -44,10 +44,11 @@ async def apply_files(
 
     await asyncio.gather(*(apply_phase(file, _DEFINITIONS) for file in files))
     waiting = [each for file in files for each in file if each.kind == CRD and each not in errors]
-    deadline = time.monotonic() + SERVED_SECONDS_MAX
-    while (waiting := [each for each in waiting if not _is_served(each, resources)]) and time.monotonic() < deadline:
-        await asyncio.sleep(0.2)
-        resources = await served_resources(client)
+    async for _ in Polls(SERVED_SECONDS_MAX, 0.2):
+        if not all(_is_served(each, resources) for each in waiting):
+            resources = await served_resources(client)
+        if not (waiting := [each for each in waiting if not _is_served(each, resources)]):
+            break
     errors.update({each: each.error("it is not served; see its conditions", "spec.names") for each in waiting})
     for phase in (_ORDINARY, _WEBHOOKS):
         await asyncio.gather(*(apply_phase(file, phase) for file in files))

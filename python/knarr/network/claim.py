@@ -24,12 +24,12 @@ import errno
 import os
 import shlex
 import socket
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from knarr.kits.polling import Polls
 from knarr.network.linux.links import LINK, ip, list_links
 
 SOCKET = "knarr-node"
@@ -162,16 +162,14 @@ def claim_namespace(
 @contextmanager
 def lock_namespace() -> Iterator[None]:
     """Bind the abstract socket, as a lock on the namespace. Raises ClaimError."""
-    end = time.monotonic() + LOCK_WAIT_SECONDS_MAX
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as holder:
-        while True:
+        for _ in Polls(LOCK_WAIT_SECONDS_MAX, 0.05):
             try:
                 holder.bind(f"\0{SOCKET}")
                 break
             except OSError as error:
                 if error.errno != errno.EADDRINUSE:
                     raise
-            if time.monotonic() > end:
-                check_ownership(NamespaceState(read_owner_mark(), bound=True), "", "")
-            time.sleep(0.05)
+        else:
+            check_ownership(NamespaceState(read_owner_mark(), bound=True), "", "")  # This always raises.
         yield

@@ -10,6 +10,7 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.client.resources import CONFIG_MAPS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.kits.objects import annotations_of, at, is_ready, labels_of, namespace_of
+from knarr.kits.polling import Polls
 from knarr.undo.facts import BinSearch
 from knarr.undo.objects import Key
 from knarr.undo.plan import UndoFailed
@@ -157,12 +158,12 @@ async def restore(client: HttpClient, claim: Key, entry: str, seconds: float, sa
         request = {"operation": "restore", "claims": [claim.full_name], "options": options}
         task = await client.create(CONFIG_MAPS, volume_tasks.new_task(request), volume_tasks.NAMESPACE)
     say(f"restoring the data of {claim}")
-    end = time.monotonic() + seconds
-    while (state := _decode_task_field(task, "state")).get("phase") not in ("done", "failed"):
-        if time.monotonic() > end:
-            raise UndoFailed(f"the restore of {claim} has not ended", "see `knarr volume list`, and run the undo again")
-        await client.wire.sleep(_POLL_SECONDS)
+    async for _ in Polls(seconds, _POLL_SECONDS, client.wire.sleep):
         task = await client._patient().get(CONFIG_MAPS, task["metadata"]["name"], volume_tasks.NAMESPACE)
+        if (state := _decode_task_field(task, "state")).get("phase") in ("done", "failed"):
+            break
+    else:
+        raise UndoFailed(f"the restore of {claim} has not ended", "see `knarr volume list`, and run the undo again")
     if state["phase"] == "failed":
         hint = "; then ".join(filter(None, (state.get("hint"), "run the undo again")))
         raise UndoFailed(f"the data of {claim} cannot be restored: {state.get('error')}", hint)

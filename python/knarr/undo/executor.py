@@ -257,10 +257,9 @@ class Executor:
 
     async def _create(self, step: Step, params: dict[str, str]) -> Object:
         definition = Key.of(kinds.CUSTOM_RESOURCE_DEFINITIONS, "", step.key.group_resource)
-        end = time.monotonic() + _SERVED_SECONDS_MAX
         body = self._with_owners_and_managers(step)
         options = params | {"recreates": uid_of(step.before)} | ({"keepStatus": "true"} if "status" in body else {})
-        while True:
+        async for _ in Polls(_SERVED_SECONDS_MAX, POLL_SECONDS, self._client.wire.sleep):
             try:
                 return await self._client.call("POST", step.resource.path(step.key.namespace), options, body)
             except AlreadyExists:
@@ -271,9 +270,10 @@ class Executor:
             except ApiError as error:
                 # The server may still have the old definition, which was terminating.
                 is_early = error.code == 404 or (error.code in (403, 405) and "terminating" in error.message)
-                if not is_early or definition not in self._created or time.monotonic() > end:
+                if not is_early or definition not in self._created:
                     raise
-                await self._client.wire.sleep(POLL_SECONDS)
+                failure = error
+        raise failure
 
     def _existing_owners(self, step: Step) -> list[Object]:
         uids = self._plan.new_uids

@@ -20,7 +20,7 @@ from knarr import _core
 from knarr.apiserver.routes.join import KEYS, sign_certificates
 from knarr.client.errors import ConnectionFailed, error_from_status
 from knarr.client.wire import finish
-from knarr.cluster import address, encryption, lifecycle, rotation, waiting
+from knarr.cluster import address, lifecycle, rotation, waiting
 from knarr.cluster.api import admin_client, group_record, peers
 from knarr.cluster.api.group_record import Group, GroupRecord
 from knarr.cluster.config import Config
@@ -265,7 +265,7 @@ def world(monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda _descriptor: None)
     monkeypatch.setattr(config_file, "default_path", lambda: None)
     monkeypatch.setattr(Deadline.__init__, "__defaults__", (tuple, made.clock.monotonic))
-    for module in (polling, rotation, encryption):
+    for module in (polling, rotation):
         monkeypatch.setattr(module, "time", made.clock)
     for limit in ("POLL_SECONDS_MIN", "POLL_SECONDS_MAX"):  # Long waits take few rounds.
         monkeypatch.setattr(waiting, limit, 9.0)

@@ -20,6 +20,7 @@ from knarr.conventions import node_leases
 from knarr.conventions.node_address import node_addresses
 from knarr.conventions.node_faults import is_reporting
 from knarr.kits.objects import annotations_of, at, has_ended, name_of, namespaced_name
+from knarr.kits.polling import Polls
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.volumes.master import objects
 
@@ -126,11 +127,10 @@ class SilenceCheck:
         This detects a live host behind a firewall, which answers no connection but still sends heartbeats to the API.
         """
         node = await objects.find(self._client, NODES, self._host.name)
-        end = self._began + node_leases.renewal_seconds_max(self._host.interval)
-        if node is not None and is_reporting(node) and time.monotonic() < end:
-            say(f"waiting {end - time.monotonic():.0f} s for a heartbeat of {self._host.name}")
-            while time.monotonic() < end:
-                await asyncio.sleep(POLL_SECONDS)
+        seconds = self._began + node_leases.renewal_seconds_max(self._host.interval) - time.monotonic()
+        if node is not None and is_reporting(node) and seconds > 0:
+            say(f"waiting {seconds:.0f} s for a heartbeat of {self._host.name}")
+            async for _ in Polls(seconds, POLL_SECONDS):
                 await self._require_no_heartbeat()
 
     async def _require_no_heartbeat(self) -> None:
