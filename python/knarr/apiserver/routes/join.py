@@ -98,6 +98,8 @@ def join(context: RouteContext, request: Request) -> Response:
     # A node of 0.5 sends the same request as one of 0.6. It is refused when it registers (api/core/v1/node.py).
     if "knownSettings" not in body or (member is not None and body.get("featureLevel", 0) < OLDEST_FEATURE_LEVEL):
         raise invalid_error(HOST_TOO_OLD)
+    if member is not None and body["featureLevel"] < context.store.standing()["level"]:
+        raise invalid_error("this host runs an older version of knarr than the masters; upgrade it first")
     if member is not None and body.get("security", {}) != context.fingerprints():
         keys = ", ".join(context.fingerprints()) or "none"
         raise invalid_error(f"this host lacks the masters' security settings ({keys})")
