@@ -173,7 +173,7 @@ run_tidy() { pytest "$cores" tests/tidy; }
 prepare_system() {
     if has_conda; then
         get_programs docker-compose
-        system_kubectl=${KUBECTL:-$(sh tests/programs/get.sh kubectl 1.34.2)}
+        system_kubectl=${KUBECTL:-$(program_path prebuilt-kubectl)}
         system_selection=
     else
         mkdir -p .cache/own

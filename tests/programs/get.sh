@@ -29,8 +29,8 @@
 #       from conda-forge where micromamba is installed; else built from the Go module
 #   helm, argocd, redis-server
 #       the programs of tests/manual.sh clients; only from conda-forge
-#   prebuilt-kube-scheduler
-#       the newest kube-scheduler that conda-forge has; never built
+#   prebuilt-kubectl, prebuilt-kube-scheduler
+#       the newest that conda-forge has; never built
 #   sample-device-plugin, pod-resources
 #       Kubernetes' device plugin for tests, and a client of the pod-resources socket; always built from the Go module
 #   allocator-cases
@@ -68,6 +68,7 @@ etcdctl) go_package=go.etcd.io/etcd/etcdctl/v3 ;;
 kubectl) conda_package=kubernetes-client go_package=$kubernetes/cmd/$name ;;
 kubelet | kube-proxy) conda_package=kubernetes-node go_package=$kubernetes/cmd/$name ;;
 kube-apiserver | kube-controller-manager | kube-scheduler) conda_package=kubernetes-server go_package=$kubernetes/cmd/$name ;;
+prebuilt-kubectl) name=kubectl conda_package=kubernetes-client && set -- $name 1.34.2 ;;
 prebuilt-kube-scheduler) name=kube-scheduler conda_package=kubernetes-server && set -- $name "${2:-1.34.3}" ;;
 kustomize) conda_package=$name go_package=sigs.k8s.io/kustomize/kustomize/v5 ;;
 e2e.test) go_package=$kubernetes/test/e2e ;;

@@ -9,8 +9,7 @@ from tests.tidy.test_leftovers import ROOT, texts
 ALLOWED = {
     "python/knarr/kits/api_level.py": "the one place",
     "tests/clients/test_old_kubectl.py": "an earlier kubectl",
-    "tests/programs/get.sh": "a kube-scheduler that need not be compiled",
-    "tests/run.sh": "an earlier kubectl",
+    "tests/programs/get.sh": "programs that need not be compiled",
 }
 
 
