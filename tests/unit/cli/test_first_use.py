@@ -120,7 +120,7 @@ def test_status_counts_nodes_and_pods(cluster, monkeypatch):
     monkeypatch.setattr(counts, "read", lambda _, path: cluster.client.http.call("GET", path))
 
     def lines():
-        return counts.lines(counts.status(SimpleNamespace(master=True)), "master")
+        return counts.lines(counts.status(SimpleNamespace(master=True, node_name="m")), "master")
 
     eventually(
         lambda: lines() == ["nodes       1 (1 ready)", "pods        2 (1 ready, 1 not ready: see `knarr why -A`)"]

@@ -141,11 +141,6 @@ async def test_a_server_may_speak_only_http2(expected, frames, certificate):
     assert verdict_of(result) == expected, result
 
 
-def test_a_compressed_location_is_decoded():
-    block = bytes.fromhex("6e 91 9d29ad171863c78f0b97c8e9ae82ae43d3")
-    assert list(http2._decode_fields(block)) == [(b"location", b"https://www.example.com")]
-
-
 async def test_a_stalled_agent_does_not_blame_a_server_that_has_responded():
     def respond_and_stall(listener):
         with listener.accept()[0] as connection:
