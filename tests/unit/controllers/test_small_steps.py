@@ -12,6 +12,7 @@ from knarr.controllers.deletion import garbage_collector, namespace
 from knarr.controllers.runtime.declare import Controller, Meta, Watch
 from knarr.controllers.services import dns_endpoints, endpoints, service_cidrs
 from knarr.kits.text.timestamps import format_time
+from knarr.settings.declarations import Settings
 
 from tests.unit.controllers.support import START
 from tests.unit.controllers.variations import MISSING, planned, summary, varied_views
@@ -209,7 +210,7 @@ DNS = {
 def test_only_knarrs_masters_are_endpoints_of_its_dns(changes, verbs, is_polled):
     plan = plan_of(dns_endpoints, DNS, "/a", changes)
     assert ([write.verb for write in plan.writes], plan.requeue_after is not None) == (verbs, is_polled)
-    assert "delete" in summary(plan_of(dns_endpoints, DNS, "/a", {}, disable=["dns"]))
+    assert "delete" in summary(plan_of(dns_endpoints, DNS, "/a", {}, host=Settings(disable=("dns",))))
 
 
 RANGES = {

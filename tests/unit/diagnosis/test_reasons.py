@@ -26,7 +26,7 @@ IN_TABLES = {
 PASSED_ON = {
     *(f"{module}: reason" for module in ("containers", "environment_causes", "pods", "ports", "scheduling", "stale")),
     *("backups: fault.code", "certificates: fault.code", "node_faults: report.code"),
-    *("route_reports: reason", "route_reports: fault.reason"),
+    *("route_reports: reason", "route_reports: each.reason", "route_reports: fault.reason"),
     *("inquiry: finding.reason", "inquiry: f'Missing{resource.kind}'"),
 }
 

@@ -179,6 +179,7 @@ def test_a_change_in_progress_does_not_fail_the_whole_verdict(host):
 
 def test_the_whole_verdict_has_what_only_another_master_sees(host):
     second = add_master(host, "m2")
+    add_master(host, "m3")
     assert whole(host) == (0, [], [])
     finding = FaultType("ClusterBackupFailing").finding(host_ref("m2"), "the last backup failed", "mount its disk")
     second.responses[VERDICT_PATH] = {"findings": [finding.to_dict()], "unchecked": ["the history: refused"]}

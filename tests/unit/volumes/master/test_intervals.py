@@ -24,6 +24,7 @@ from knarr.volumes.master.interval import choose_interval
 
 from tests.support.jumping_clock import EPOCH, on_jumping_clock
 from tests.unit.volumes.master.test_service import LOGS, serving, times
+from tests.unit.volumes.master.test_service import runners as runners
 from tests.unit.volumes.master.world import CLAIM
 
 HOURLY = {"volume_backup_schedule_cron": "0 * * * *"}

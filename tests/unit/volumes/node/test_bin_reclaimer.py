@@ -36,8 +36,9 @@ class DiskWithBin(SmallDisk):
 
 @pytest.fixture
 async def disk(tmp_path, monkeypatch, request):
-    for name in ("housekeeping.SCAN_WAIT_SECONDS", "bin_reclaimer.WAIT_SECONDS", "bin_reclaimer.HOG_SCAN_SECONDS"):
-        monkeypatch.setattr(f"knarr.agent.node.{name}", 120)
+    monkeypatch.setattr("knarr.agent.node.housekeeping.SCAN_WAIT_SECONDS", 120)
+    for name in ("WAIT_SECONDS", "HOG_SCAN_SECONDS"):
+        monkeypatch.setattr(f"knarr.volumes.node.bin_reclaimer.{name}", 120)
     async with TestNode(tmp_path, "hollow", eviction_hard=getattr(request, "param", None)) as node:
         made = DiskWithBin(node)
         monkeypatch.setattr("knarr.agent.node.disk_accounting.measure_filesystem", made.measure)

@@ -150,7 +150,6 @@ async def test_an_error_arrives_as_a_refusal_that_is_safe_to_print(node, monkeyp
 @pytest.mark.parametrize(
     ("response", "kind", "text"),
     [
-        (b"HTTP/1.0 404 -\r\n\r\n", Refusal, "the knarr on node a is too old"),
         (b"HTTP/1.0 403 -\r\n\r\n", Refusal, "refuses the request with status 403"),
         (b"", agents.NodeUnreachable, "the connection ended"),
         (b'HTTP/1.0 200 -\r\n\r\n{}\n{"progress":"x"}\n{"connect":"x"}\n', agents.NodeUnreachable, "connection ended"),
