@@ -26,7 +26,6 @@ PLAIN_DECORATORS = {
 USED_IMPLICITLY = {
     "format_commands",  # called by click
     "format_epilog",  # called by click
-    "readinto",  # called by io
     "StoreReadError",  # registered by its base class
 }
 
