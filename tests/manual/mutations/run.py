@@ -19,7 +19,23 @@ lazy import coverage
 
 from tests.manual.mutations.changes import Mutation, mutations
 
-PACKAGES = ["agent", "client", "cluster", "controllers", "network", "operators"]
+PACKAGES = [
+    "agent",
+    "checks",
+    "client",
+    "cluster",
+    "controllers",
+    "images",
+    "ingress",
+    "manifests",
+    "network",
+    "notifications",
+    "operators",
+    "settings",
+    "status",
+    "tenants",
+    "volumes",
+]
 # The plugin must load before anything imports knarr, so the options of pyproject.toml follow it.
 PYTEST = [sys.executable, "-c", "import pytest, tests.manual.mutations.plugin as p; exit(pytest.main(plugins=[p]))"]
 SEEDED = ["--hypothesis-seed=1", "-p", "no:cacheprovider"]
