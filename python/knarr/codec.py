@@ -6,6 +6,7 @@ JSON output matches Go's encoding/json, and YAML output matches kubectl's. YAML 
 is 420, and dates stay strings.
 """
 
+import copyreg
 import sys
 
 from knarr._core import (
@@ -51,3 +52,4 @@ __all__ = [
 _FRAMES_MIN = 10_000
 
 sys.setrecursionlimit(max(sys.getrecursionlimit(), _FRAMES_MIN))
+copyreg.pickle(Quantity, lambda quantity: (Quantity, (str(quantity),)))

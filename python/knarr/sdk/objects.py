@@ -17,6 +17,7 @@ from knarr.conventions.type_tables import load_type_table
 from knarr.files.documents import SUFFIXES, documents, flatten_lists, manifest_files
 from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file
 from knarr.kits.system.presence import is_dir
+lazy from knarr.codec import Quantity
 
 
 class Object(dict[str, Any]):
@@ -149,6 +150,12 @@ def _unpack_lists(document: Any, where: str) -> list[Object]:
     return [wrap_dicts(dict(item)) for item in items]
 
 
+def _represent_object(dumper: SafeRepresenter, item: Object) -> Node:
+    if Quantity not in dumper.yaml_representers:  # It is registered this late because its import loads the core.
+        dumper.add_representer(Quantity, lambda dumper, quantity: dumper.represent_str(str(quantity)))
+    return dumper.represent_dict(item)
+
+
 def _represent_error(dumper: SafeRepresenter, error: ApiError) -> Node:
     status = {"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": error.code, "reason": error.reason}
     return dumper.represent_dict(status | {"message": error.message, "details": error.details})
@@ -157,5 +164,5 @@ def _represent_error(dumper: SafeRepresenter, error: ApiError) -> Node:
 # PyYAML, if it is installed, dumps an Object as a plain mapping, and an error as its Status.
 if find_spec("yaml"):
     for _representer in (SafeRepresenter, Representer):
-        _representer.add_multi_representer(Object, SafeRepresenter.represent_dict)
+        _representer.add_multi_representer(Object, _represent_object)
         _representer.add_multi_representer(ApiError, _represent_error)

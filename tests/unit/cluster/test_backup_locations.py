@@ -1,6 +1,7 @@
 """Goal: a snapshot in a bucket is verified, overwrites nothing, and pushes out only this master's own backups.
 Method: the bucket is in memory, and the store's data is a few bytes that no store has to load."""
 
+import errno
 import io
 import os
 import tarfile
@@ -8,6 +9,7 @@ from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from knarr.cluster.backup import backup_locations, backup_s3, backup_state, backups, snapshot_file, snapshots
@@ -224,3 +226,10 @@ def test_a_backup_checks_for_room_first_and_is_on_the_disk_before_it_gets_its_na
     monkeypatch.setattr(backup_settings, "require_space", lambda *arguments: steps.append(f"room for {arguments[2]}"))
     backups.create_backup(replace(config, snapshot_dir=str(directory)))
     assert steps == ["room for 1", "sync 1 names", "room for 5", "sync .part", "sync 2 names"]
+
+
+def test_a_key_that_cannot_be_written_leaves_no_file(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "fsync", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+    with pytest.raises(OSError, match=r"No space left on device: .*key"):
+        snapshots.create_key(tmp_path / "key")
+    assert not (tmp_path / "key").exists()

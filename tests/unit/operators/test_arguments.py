@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 from knarr import operators
 from knarr.client.resources import NODES, PODS, SERVICES
+from knarr.controllers.runtime.declare import paths_of
 from knarr.operators import Controller, Itself, Plan, Resource, Row, Watch, Writes, given, own, roles, running
 from knarr.operators.owning import controller
 from knarr.operators.schemas import path_problems, shape_of
@@ -298,3 +299,11 @@ def test_a_path_must_fit_its_use(trigger, problem):
     webs = Watch(WEBS, Web)
     problems = path_problems(replace(C, watches=(webs, Watch(PODS, Pod, (trigger,)))), webs, SCHEMA)
     assert [each.partition("of Web ")[2] for each in problems] == ([problem] if problem else [])
+
+
+def test_a_field_whose_type_does_not_exist_at_run_time_names_its_row():
+    class Priced(Row):
+        cost: Annotated[Decimal, "spec.cost"]  # noqa: F821
+
+    with pytest.raises(TypeError, match="Priced has a field of the type Decimal, which must be imported at run time"):
+        paths_of(Priced)

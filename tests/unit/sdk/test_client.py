@@ -9,6 +9,7 @@ import asyncio
 import os
 import pickle
 from collections.abc import Iterator
+from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ import yaml
 from knarr import Client
 from knarr.client import Conflict, ConnectionFailed, Invalid, NotFound
 from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.codec import Quantity
 from knarr.sdk.objects import InputError, Object, read_objects, wrap_dicts
 from knarr.sdk.sync import SyncClient
 from knarr.sdk.wait import WaitTimeout, parse
@@ -118,6 +120,12 @@ def test_objects_and_errors_can_be_pickled_and_dumped(client: SyncClient) -> Non
         copy = pickle.loads(pickle.dumps(error))
         assert (type(copy), str(copy), vars(copy)) == (type(error), str(error), vars(error))
     assert yaml.safe_load(yaml.safe_dump(caught.value))["reason"] == "NotFound"
+
+
+def test_an_object_with_a_quantity_can_be_pickled_copied_and_dumped():
+    requests = Object(cpu=Quantity("500m"))
+    assert pickle.loads(pickle.dumps(requests)) == deepcopy(requests) == requests
+    assert yaml.safe_dump(requests) == yaml.dump(requests) == "cpu: 500m\n"
 
 
 def test_a_directory_is_applied_with_its_crd_and_namespace_first(

@@ -201,9 +201,14 @@ def create_key(file: Path) -> str:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:
         raise Refusal(f"{file} exists", "name a new file") from None
-    with os.fdopen(descriptor, "w") as out:
-        out.write(f"# public key: {recipient}\n{private_key}\n")
-        out.flush()
-        os.fsync(descriptor)
+    try:
+        with os.fdopen(descriptor, "w") as out:
+            out.write(f"# public key: {recipient}\n{private_key}\n")
+            out.flush()
+            os.fsync(descriptor)
+    except OSError as error:
+        file.unlink()
+        error.filename = str(file)
+        raise
     sync_directory(file.parent)
     return recipient

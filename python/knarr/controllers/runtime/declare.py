@@ -314,7 +314,11 @@ def paths_of(row: type[Any]) -> tuple[str, ...]:
     known = _PATHS.get(row)
     if known is not None:
         return known
-    hints = get_type_hints(row, include_extras=True)
+    try:
+        hints = get_type_hints(row, include_extras=True)
+    except NameError as error:
+        message = f"{row.__name__} has a field of the type {error.name}, which must be imported at run time"
+        raise TypeError(message) from None
     names = list(row._fields)
     fixed = 1 if names[:1] == ["number"] else 4
     if fixed == 4 and names[:4] != ["namespace", "name", "uid", "revision"]:
