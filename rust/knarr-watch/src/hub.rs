@@ -244,6 +244,13 @@ impl Hub {
         (seen, state.ring.since(from).map(|since| since.map(|(_, entry)| entry.key.clone()).collect()))
     }
 
+    /// How many of the resource's changes came after `from`. None if the ring does not reach back to `from`.
+    pub fn changes_after(&self, resource: ResourceId, from: Revision) -> Option<u64> {
+        let resource = self.shared.resource(resource);
+        let state = resource.state.lock();
+        Some(state.ring.end_position() - state.ring.position_after(from)?)
+    }
+
     /// The newest revision whose changes watchers can see.
     pub fn revision(&self) -> Revision {
         self.shared.seen_revision()

@@ -115,6 +115,8 @@ pub struct Watcher {
     /// The resume point: the newest revision read. `last_count` is the number of events read at that revision.
     last: Revision,
     last_count: u32,
+    /// The revision of the newest event that has left `pending`.
+    taken: Revision,
     ended: bool,
     /// Set if the watch's next changes are no longer available. Holds the oldest available revision.
     lost: Option<Revision>,
@@ -183,6 +185,7 @@ impl Watcher {
             first_encoding: spec.first_encoding,
             last: spec.from,
             last_count: 0,
+            taken: spec.from,
             ended: unregistered,
             lost: None,
             initial,
@@ -208,9 +211,14 @@ impl Watcher {
         self.worker = Some(worker);
     }
 
-    /// The revision up to which everything was delivered.
+    /// The revision up to which all events were read. Some of them may still be prepared.
     pub fn revision(&self) -> Revision {
         self.last
+    }
+
+    /// The revision of the frame that [`Self::poll_next`] has just returned. Initial objects have the start revision.
+    pub fn frame_revision(&self) -> Revision {
+        self.taken
     }
 
     /// Whether the watcher has events that are still being converted or encoded.
@@ -282,6 +290,7 @@ impl Watcher {
 
     fn pop(&mut self) -> Option<(Arc<RingEntry>, Kind)> {
         let popped = self.pending.pop();
+        self.taken = popped.as_ref().map_or(self.taken, |(entry, _)| entry.revision);
         if self.pending.is_empty() {
             self.pending = Vec::new();
         }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use knarr_base::User;
 use knarr_base::limits::INLINE_BYTES_MAX;
+use knarr_base::{Revision, User};
 use knarr_cel::interrupt;
 use knarr_machinery::{Accept, Machinery, Request, Verb};
 use knarr_store::KeySpace;
@@ -25,6 +25,10 @@ use crate::request_info::RequestInfo;
 
 /// This many users can use their whole share of the threads at once.
 const SHARES: u32 = 4;
+/// The missed changes that a watch without selectors may queue on an I/O thread.
+const INLINE_CHANGES_MAX: u64 = 4_096;
+/// Longer selectors are not parsed on an I/O thread.
+const INLINE_SELECTOR_BYTES_MAX: usize = 1 << 10;
 
 /// The threads for expensive requests.
 pub struct OffloadPool(FairSharePool);
@@ -117,6 +121,7 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
     let kind = &request.kind.compiled;
     match request.verb {
         Verb::Get => object_bytes > INLINE_BYTES_MAX,
+        Verb::Watch if is_cheap_resumption(machinery, request) => false,
         Verb::List | Verb::Watch => {
             let narrow = info.selected_name().is_some() || info.selected_node().is_some();
             // A list that selects one name or one node counts as cheap only for nodes and administrators. A tenant can
@@ -137,6 +142,19 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
                 || machinery.may_evaluate_expressions(&kind.group, &kind.plural, Some(&request.subresource))
         }
     }
+}
+
+/// Whether a watch starts from a revision that the hub's ring still covers, and has little to catch up on.
+fn is_cheap_resumption(machinery: &Machinery, request: &Request) -> bool {
+    let options = &request.options;
+    let Ok(from @ 1..) = options.resource_version.parse() else { return false };
+    let selector_bytes = options.label_selector.len() + options.field_selector.len() + options.namespaces.len();
+    if options.send_initial_events == Some(true) || selector_bytes > INLINE_SELECTOR_BYTES_MAX {
+        return false;
+    }
+    let decodes_changes = selector_bytes > 0 || !options.changed_fields.is_empty();
+    let changes_max = if decodes_changes { 0 } else { INLINE_CHANGES_MAX };
+    machinery.hub().changes_after(request.kind.resource, Revision(from)).is_some_and(|changes| changes <= changes_max)
 }
 
 #[cfg(test)]
