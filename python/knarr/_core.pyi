@@ -1346,17 +1346,11 @@ def json_loads(data: str | bytes) -> Any:
     """Read one JSON document. If a key occurs twice, the last value counts. Raises JsonError with encoding/json's
     message."""
 
-def json_parse(data: str | bytes) -> tuple[Any, list[str]]:
-    """Like json_loads, but also returns the paths of duplicate keys (`spec.containers[0].name`)."""
-
 def json_dumps(value: Any, *, indent: int | None = None) -> bytes:
     """Write a value like Go's json.Encoder does (HTML escaped, no final newline). Raises TypeError, CodecError."""
 
 def yaml_load_all(data: str | bytes) -> list[Any]:
     """Read all non-empty documents of a YAML stream. Raises YamlError with the line."""
-
-def yaml_parse_all(data: str | bytes) -> list[tuple[Any, list[str]]]:
-    """Like yaml_load_all, but also returns the paths of duplicate keys for each document."""
 
 @final
 class YamlNode:

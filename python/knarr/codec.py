@@ -19,13 +19,11 @@ from knarr._core import (
     YamlNode,
     json_dumps,
     json_loads,
-    json_parse,
     protobuf_decode,
     protobuf_encode,
     yaml_dump,
     yaml_load_all,
     yaml_nodes,
-    yaml_parse_all,
 )
 
 __all__ = [
@@ -38,13 +36,11 @@ __all__ = [
     "YamlNode",
     "json_dumps",
     "json_loads",
-    "json_parse",
     "protobuf_decode",
     "protobuf_encode",
     "yaml_dump",
     "yaml_load_all",
     "yaml_nodes",
-    "yaml_parse_all",
 ]
 
 #: A value may be nested 512 levels deep, and the functions that compare, copy or print it take several frames for

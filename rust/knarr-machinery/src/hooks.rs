@@ -49,7 +49,6 @@ pub struct HookResult {
     /// The changed object, or None if the hook left it unchanged.
     pub object: Option<Value>,
     pub errors: Vec<FieldError>,
-    pub warnings: Vec<String>,
 }
 
 /// Runs hooks. The results are in the order of the batch; if one call fails, the others are not affected.

@@ -68,8 +68,7 @@ mod module {
     use crate::values::{
         codec::{
             CodecError, JsonError, ProtobufError, PyQuantity, QuantityError, YamlError, YamlNode, json_dumps,
-            json_loads, json_parse, protobuf_decode, protobuf_encode, yaml_dump, yaml_load_all, yaml_nodes,
-            yaml_parse_all,
+            json_loads, protobuf_decode, protobuf_encode, yaml_dump, yaml_load_all, yaml_nodes,
         },
         cron::CronSchedule,
         formats::{

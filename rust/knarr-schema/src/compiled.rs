@@ -28,15 +28,13 @@ impl HookSteps {
     pub const MUTATE: HookSteps = HookSteps(4);
     pub const VALIDATE_CREATE: HookSteps = HookSteps(8);
     pub const VALIDATE_UPDATE: HookSteps = HookSteps(16);
-    pub const WARN_DELETE: HookSteps = HookSteps(32);
 
-    const NAMES: [(&'static str, HookSteps); 6] = [
+    const NAMES: [(&'static str, HookSteps); 5] = [
         ("prepareCreate", Self::PREPARE_CREATE),
         ("prepareUpdate", Self::PREPARE_UPDATE),
         ("mutate", Self::MUTATE),
         ("validateCreate", Self::VALIDATE_CREATE),
         ("validateUpdate", Self::VALIDATE_UPDATE),
-        ("warnDelete", Self::WARN_DELETE),
     ];
 
     pub fn contains(self, step: HookSteps) -> bool {

@@ -72,11 +72,6 @@ def test_errors_are_value_errors_in_the_cores_words() -> None:
         codec.Quantity("1K")
 
 
-def test_duplicates_are_reported_by_path() -> None:
-    assert codec.json_parse('{"a":{"b":1,"b":2}}') == ({"a": {"b": 2}}, ["a.b"])
-    assert codec.yaml_parse_all("a: {b: 1, b: 2}") == [({"a": {"b": 2}}, ["a.b"])]
-
-
 def test_protobuf_goes_both_ways() -> None:
     lease = {
         "kind": "Lease",

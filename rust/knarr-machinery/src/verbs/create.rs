@@ -230,8 +230,7 @@ async fn admit_and_validate(
     let compiled = &request.kind.compiled;
     machinery.admit(request, Operation::Create, value, None, &state.identity.suffix, reads)?;
     let step = HookSteps::MUTATE;
-    let mut errors =
-        machinery.call_hook(request, step, Verb::Create, value, None, (&mut state.hooks, warnings)).await?;
+    let mut errors = machinery.call_hook(request, step, Verb::Create, value, None, &mut state.hooks).await?;
     machinery.run_mutating_webhooks(request, value, None, &state.identity.suffix, reads, warnings).await?;
     warnings.extend(meta::dedup_owners(value));
     meta::fill_system_fields(value, &state.identity.uid, state.identity.created);
@@ -244,12 +243,12 @@ async fn admit_and_validate(
     recreate::prepare(request, value);
     errors.extend(compiled.gates.enforce(machinery.store.standing().level, value, None));
     let step = HookSteps::PREPARE_CREATE;
-    errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, (&mut state.hooks, warnings)).await?);
+    errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, &mut state.hooks).await?);
     let claims = allocate::allocate(machinery, request, value, None)?;
     errors.extend(compiled.validate_create(value));
     if errors.is_empty() {
         let step = HookSteps::VALIDATE_CREATE;
-        errors = machinery.call_hook(request, step, Verb::Create, value, None, (&mut state.hooks, warnings)).await?;
+        errors = machinery.call_hook(request, step, Verb::Create, value, None, &mut state.hooks).await?;
     }
     if !errors.is_empty() {
         return Err(invalid_object_status(&request.kind, meta::name(value), &errors));

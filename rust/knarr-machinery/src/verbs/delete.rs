@@ -9,11 +9,11 @@
 //! ```
 
 use knarr_base::WallTime;
+use knarr_schema::FieldError;
 use knarr_schema::admission::Operation;
 use knarr_schema::behavior::{DeleteAction, Deletion};
 use knarr_schema::doc::DependentsPolicy;
 use knarr_schema::metadata::{FOREGROUND, ORPHAN};
-use knarr_schema::{FieldError, HookSteps};
 use knarr_store::Record;
 use knarr_value::Value;
 
@@ -25,7 +25,6 @@ use crate::request::{IGNORE_READ_ERROR, Options, Preconditions, Request, Respons
 use crate::status::{Resource, Status};
 use crate::verbs::list::{self, Selection};
 use crate::verbs::unsafe_delete;
-use crate::write::admit::HookCache;
 use crate::write::allocate;
 use crate::write::body;
 use crate::write::commit::{CommitOutcome, ExtraOps, ReadSet, WRITE_ATTEMPTS_MAX, join_all};
@@ -176,7 +175,6 @@ async fn delete_object(
     let entry = &request.kind;
     let key = entry.key(namespace, name);
     let mut current = machinery.get_record(&key)?;
-    let mut must_call_hook = entry.compiled.hooks.contains(HookSteps::WARN_DELETE);
     for _ in 0..WRITE_ATTEMPTS_MAX {
         let record = current.ok_or_else(|| Status::not_found(entry.name(), name))?;
         let old = machinery.decode_record(entry, &record).await?;
@@ -193,9 +191,6 @@ async fn delete_object(
         machinery.run_validating_webhooks(&asked, None, Some(&old), warnings).await?;
         let mut written = WriteResult::unchanged(&record);
         let action = plan_deletion(request, &old, options, machinery.clock.wall());
-        if std::mem::take(&mut must_call_hook) {
-            warnings.extend(hook_warnings(machinery, &asked, &old, &action).await);
-        }
         let write = match action {
             DeleteAction::Leave => None,
             DeleteAction::Remove => {
@@ -227,21 +222,6 @@ async fn delete_object(
         };
     }
     Err(Status::stale_version_conflict(entry.name(), name))
-}
-
-/// Calls the hook `warnDelete`. If the request marks the object for deletion, the hook gets the marked object, so that
-/// the hook can see the finalizer `orphan`.
-async fn hook_warnings(machinery: &Machinery, request: &Request, old: &Value, action: &DeleteAction) -> Vec<String> {
-    let mut new = match action {
-        DeleteAction::Leave => return Vec::new(),
-        DeleteAction::Remove => old.clone(),
-        DeleteAction::Mark(marked) => marked.clone(),
-    };
-    let mut warnings = Vec::new();
-    let outputs = (&mut HookCache::default(), &mut warnings);
-    // Ignore a failure: the hook only warns, so it must not prevent the deletion.
-    let _ = machinery.call_hook(request, HookSteps::WARN_DELETE, Verb::Delete, &mut new, Some(old), outputs).await;
-    warnings
 }
 
 fn check_preconditions(

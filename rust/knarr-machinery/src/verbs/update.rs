@@ -206,7 +206,7 @@ async fn try_update(
     let suffix = meta::generated_name(machinery, "");
     machinery.admit(request, Operation::Update, &mut new, Some(&old), &suffix, &mut reads)?;
     let (step, verb) = (HookSteps::MUTATE, Verb::Update);
-    let mut errors = machinery.call_hook(request, step, verb, &mut new, Some(&old), (hooks, warnings)).await?;
+    let mut errors = machinery.call_hook(request, step, verb, &mut new, Some(&old), hooks).await?;
     machinery.run_mutating_webhooks(request, &mut new, Some(&old), &suffix, &mut reads, warnings).await?;
     warnings.extend(meta::dedup_owners(&mut new));
     let subresource = Subresource::from_name(&request.subresource);
@@ -214,13 +214,13 @@ async fn try_update(
     errors.extend(compiled.gates.enforce(machinery.store.standing().level, &mut new, Some(&old)));
     compiled.prepare_update(&mut new, &old, subresource.clone());
     let step = HookSteps::PREPARE_UPDATE;
-    errors.extend(machinery.call_hook(request, step, verb, &mut new, Some(&old), (hooks, warnings)).await?);
+    errors.extend(machinery.call_hook(request, step, verb, &mut new, Some(&old), hooks).await?);
     let claims = allocate::allocate(machinery, request, &mut new, Some(&old))?;
     ownership::keep_timestamps_if_unchanged(&old, &mut new);
     errors.extend(compiled.validate_update(&new, &old, subresource.clone()));
     if errors.is_empty() {
         let step = HookSteps::VALIDATE_UPDATE;
-        errors = machinery.call_hook(request, step, verb, &mut new, Some(&old), (hooks, warnings)).await?;
+        errors = machinery.call_hook(request, step, verb, &mut new, Some(&old), hooks).await?;
     }
     if !errors.is_empty() {
         return Err(invalid_object_status(entry, &request.name, &errors));

@@ -220,7 +220,7 @@ impl Machinery {
     }
 
     /// Calls the kind's hook for a step, if there is one. Reuses the cached result of a call with the same input.
-    /// Collects the hook's warnings, applies its changes to the object, and returns its errors.
+    /// Applies the hook's changes to the object, and returns its errors.
     pub(crate) async fn call_hook(
         &self,
         request: &Request,
@@ -228,7 +228,7 @@ impl Machinery {
         operation: Verb,
         value: &mut Value,
         old: Option<&Value>,
-        (hook_cache, warnings): (&mut HookCache, &mut Vec<String>),
+        hook_cache: &mut HookCache,
     ) -> Result<Vec<FieldError>, Status> {
         if !request.kind.compiled.hooks.contains(step) {
             return Ok(Vec::new());
@@ -255,7 +255,6 @@ impl Machinery {
                 result
             }
         };
-        warnings.extend(result.warnings);
         if let Some(object) = result.object {
             // Decode the hook's object again. A wrong type is a bug in the hook, so report it as an internal error.
             *value = request

@@ -19,7 +19,7 @@ use knarr_machinery::{
     Response, Status, Verb,
 };
 use knarr_schema::ownership::{self, Manager};
-use knarr_schema::{CompiledKind, FieldError, HookSteps, Library, Reason, Subresource};
+use knarr_schema::{CompiledKind, FieldError, Library, Reason, Subresource};
 use knarr_store::{KeySpace, Record};
 use knarr_value::{TypeTable, Value};
 use knarr_watch::{Hub, Limits};
@@ -154,7 +154,7 @@ fn run_hook(py: Python<'_>, queue: &HookQueue, call: &HookCall) -> Result<HookRe
 
 /// `hook(request, new, old)`: request is a dict (operation, user, uid, groups, extra, namespace, name, subresource,
 /// dryRun). A validating step returns errors: dicts of `field`, `reason` and `detail` (and `value`). A preparing or
-/// mutating step returns the object, or None to leave it unchanged. `warnDelete` returns a list of strings.
+/// mutating step returns the object, or None to leave it unchanged.
 fn call_hook(py: Python<'_>, hook: &Py<PyAny>, call: &HookCall) -> PyResult<HookResult> {
     let request = PyDict::new(py);
     request.set_item("operation", call.operation.as_str())?;
@@ -174,9 +174,7 @@ fn call_hook(py: Python<'_>, hook: &Py<PyAny>, call: &HookCall) -> PyResult<Hook
         return Ok(out);
     }
     let validates = call.step.names().iter().any(|name| name.starts_with("validate"));
-    if call.step == HookSteps::WARN_DELETE {
-        out.warnings = answer.extract()?;
-    } else if validates {
+    if validates {
         for item in answer.try_iter()? {
             out.errors.push(parse_field_error(&from_python(&item?)?)?);
         }

@@ -1,6 +1,6 @@
 //! JSON, YAML, protobuf and quantities for Python, with ordinary dict, list, str, int, float, bool and None objects.
 
-use knarr_value::{Document, Error, Map, Quantity, TypeTable, Value, json, protobuf, yaml};
+use knarr_value::{Error, Map, Quantity, TypeTable, Value, json, protobuf, yaml};
 use pyo3::create_exception;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
@@ -173,21 +173,11 @@ fn to_bytes(object: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
     object.extract::<Vec<u8>>().map_err(|_| PyTypeError::new_err("expected str or bytes"))
 }
 
-fn parsed_to_python<'py>(py: Python<'py>, parsed: &Document) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
-    Ok((to_python(py, &parsed.value)?, parsed.duplicates.clone()))
-}
-
 #[pyfunction]
 pub(crate) fn json_loads<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
     let data = to_bytes(data)?;
     let parsed = detach_if_large(py, data.len(), || json::parse(&data)).map_err(codec_error)?;
     to_python(py, &parsed.value)
-}
-
-#[pyfunction]
-pub(crate) fn json_parse<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
-    let data = to_bytes(data)?;
-    parsed_to_python(py, &detach_if_large(py, data.len(), || json::parse(&data)).map_err(codec_error)?)
 }
 
 #[pyfunction]
@@ -211,16 +201,6 @@ pub(crate) fn yaml_load_all<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> P
     let data = to_bytes(data)?;
     let documents = detach_if_large(py, data.len(), || yaml::parse_all(&data)).map_err(codec_error)?;
     documents.iter().map(|d| to_python(py, &d.value)).collect()
-}
-
-#[pyfunction]
-pub(crate) fn yaml_parse_all<'py>(
-    py: Python<'py>,
-    data: &Bound<'py, PyAny>,
-) -> PyResult<Vec<(Bound<'py, PyAny>, Vec<String>)>> {
-    let data = to_bytes(data)?;
-    let documents = detach_if_large(py, data.len(), || yaml::parse_all(&data)).map_err(codec_error)?;
-    documents.iter().map(|d| parsed_to_python(py, d)).collect()
 }
 
 /// A node of a YAML document as it is written.

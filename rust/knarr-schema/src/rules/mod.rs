@@ -25,7 +25,6 @@ mod native;
 mod quantity;
 mod range;
 mod ratchet;
-mod reference;
 mod required;
 pub mod scope;
 pub mod selector;
@@ -81,7 +80,6 @@ pub enum Node {
     Unique(unique::Unique),
     Union(union::UnionRule),
     Fail(fail::FailRule),
-    Reference(reference::ReferenceRule),
     Quantity(quantity::QuantityNode),
     Selector(selector::Selector),
     Meta(meta::MetadataRule),
@@ -121,7 +119,6 @@ impl Node {
             Node::Unique(node) => node.run(scope, errors),
             Node::Union(node) => node.run(scope, errors),
             Node::Fail(node) => node.run(scope, errors),
-            Node::Reference(node) => node.run(scope, errors),
             Node::Quantity(node) => node.run(scope, errors),
             Node::Selector(node) => node.run(scope, errors),
             Node::Meta(node) => node.run(scope, errors),
@@ -194,7 +191,6 @@ impl<'d> Builder<'d> {
             "unique" => Node::Unique(parse_node_args(at, doc)?),
             "union" => Node::Union(union::UnionRule::build(at, doc, self)?),
             "fail" => Node::Fail(fail::FailRule::build(at, doc)?),
-            "reference" => Node::Reference(reference::ReferenceRule::build(at, doc)?),
             "quantity" => Node::Quantity(parse_node_args(at, doc)?),
             "selector" => Node::Selector(parse_node_args(at, doc)?),
             "meta" => Node::Meta(meta::MetadataRule::build(at, doc)?),
