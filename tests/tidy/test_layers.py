@@ -30,6 +30,7 @@ LEVELS = {
     "knarr-store": 2,
     "knarr-pod": 2,
     "knarr-cel": 2,
+    "knarr-feed": 2,
     "knarr-encryption": 3,
     "knarr-schema": 3,
     "knarr-authz": 3,

@@ -5,6 +5,8 @@
 //! After 429 or 503 with Retry-After the client waits and retries a few times. After a 401 it retries once with new
 //! credentials, if it can get any.
 
+mod duplex;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -25,6 +27,7 @@ use crate::dial::{Body, DIALS_MAX, Dialer, Proxy};
 use crate::pool::{Origin, Pool, PooledConnection, StreamSlot};
 use crate::tls::{ClientCertificate, build_tls_configs};
 use crate::{Error, Socket, metrics};
+pub(crate) use duplex::Duplex;
 
 /// How often a request to a busy server is retried, and the longest wait before each attempt.
 const BUSY_RETRIES: u32 = 5;
@@ -338,7 +341,7 @@ impl Client {
         login: Option<HeaderValue>,
         is_http2: bool,
     ) -> Result<Request<Body>, Error> {
-        let mut request = Request::new(Full::new(call.body.clone()));
+        let mut request = Request::new(Body::Left(Full::new(call.body.clone())));
         *request.method_mut() = call.method.clone();
         *request.uri_mut() = server.uri(&call.path, is_http2)?;
         *request.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };

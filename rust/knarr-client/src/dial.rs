@@ -1,6 +1,7 @@
 //! Opens an HTTP connection to an address: through the proxy, with TCP and TLS, using the protocol that both sides
 //! prefer.
 
+use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::Full;
+use http_body_util::combinators::BoxBody;
+use http_body_util::{Either, Full};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::ClientConfig;
@@ -59,7 +61,8 @@ pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 pub type BoxedStream = Box<dyn Io>;
 
-pub type Body = Full<Bytes>;
+/// A request's body: complete, or written while the response is read.
+pub type Body = Either<Full<Bytes>, BoxBody<Bytes, Infallible>>;
 
 /// A connection that accepts requests.
 pub enum Sender {

@@ -12,6 +12,7 @@
 //!     `-- client.rs        what is retried, and when
 //!   plan.rs                many requests of a controller, in groups
 //!   follow.rs              keeps a view up to date with a list and a watch
+//!   feed/                  all watches of a node in one stream, which only knarr's masters offer
 //! ```
 //!
 //! Start reading at `client.rs`.
@@ -22,6 +23,7 @@ mod config;
 mod credentials;
 mod dial;
 mod error;
+mod feed;
 mod follow;
 mod metrics;
 mod plan;
@@ -33,7 +35,9 @@ pub use check::check;
 pub use client::{ApiRequest, ApiResponse, Client, Stream};
 pub use config::{Config, ExecPlugin, Login};
 pub use error::Error;
+pub use feed::{Feed, Subscription, Update};
 pub use follow::{FollowOptions, Observer};
+pub use knarr_feed::{Changes, Kind as TableKind, PATH as FEED_PATH};
 pub use metrics::write_metrics;
 pub use plan::{Step, StepResult};
 pub use socket::Socket;

@@ -140,7 +140,7 @@ impl Pool {
         self.clear_connections();
     }
 
-    fn current_origin(&self) -> Origin {
+    pub fn current_origin(&self) -> Origin {
         Origin {
             server: self.current_server(),
             certificate_generation: self.dialer.certificate.generation(),

@@ -10,7 +10,7 @@ use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use http::header::{CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE};
 use http::{Method, StatusCode, request};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::SendRequest;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
@@ -53,7 +53,7 @@ impl Socket {
             .header(SEC_WEBSOCKET_VERSION, "13")
             .header(SEC_WEBSOCKET_KEY, STANDARD.encode(random.to_ne_bytes()))
             .header(SEC_WEBSOCKET_PROTOCOL, protocols)
-            .body(Body::default())
+            .body(Body::Left(Full::default()))
             .map_err(|error| Error::Config(error.to_string()))?;
         let late = |_| Error::timeout(&Method::GET, path, RESPONSE_TIMEOUT);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await.map_err(late)?;

@@ -17,6 +17,7 @@ use crate::audit::{self, Auditor};
 use crate::authn::oidc::OidcAuthenticator;
 use crate::authn::token::{Signer, TokenVerifier};
 use crate::authz::access;
+use crate::authz::epochs::Epochs;
 use crate::authz::escalation::EscalationGuard;
 use crate::authz::feed::AuthzFeed;
 use crate::cold::ColdRoutes;
@@ -24,6 +25,8 @@ use crate::conn::listen;
 use crate::conn::tls::ServerTls;
 use crate::definitions::DefinitionTracker;
 use crate::drain::Drain;
+use crate::feed::metrics::FeedMetrics;
+use crate::feed::tables::Tables;
 use crate::flow::{FlowControl, FlowLimits};
 use crate::health::Health;
 use crate::limits::clients::ClientLimiter;
@@ -98,6 +101,9 @@ pub struct Gateway {
     pub(crate) clients: ClientLimiter,
     pub(crate) offload: Arc<OffloadPool>,
     pub(crate) watches: Arc<WatchMetrics>,
+    pub(crate) feeds: Arc<FeedMetrics>,
+    pub(crate) tables: Tables,
+    pub(crate) epochs: Arc<Epochs>,
     /// The kubelet client. Replaced when its certificate is renewed.
     pub kubelets: ArcSwap<KubeletClient>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -142,7 +148,8 @@ impl Gateway {
     /// Creates the gateway, loads the authorization data from the store, and subscribes to changes.
     pub fn new(machinery: Arc<Machinery>, clock: Arc<dyn Clock>, config: Config) -> Result<Arc<Self>, SetupError> {
         let authorizer = Arc::new(Authorizer::new(Box::new(NodeObjects(machinery.clone()))));
-        AuthzFeed::start(machinery.store(), authorizer.clone())?;
+        let epochs = AuthzFeed::start(machinery.store(), authorizer.clone())?;
+        let feeds = Arc::<FeedMetrics>::default();
         let flow = FlowControl::new(config.flow, machinery.store())?;
         // Start the aggregator first, so that it sees each change before the waiters on `definitions` do.
         let aggregator = Aggregator::start(&**machinery.store())?;
@@ -157,6 +164,9 @@ impl Gateway {
         Ok(Arc::new(Self {
             login,
             clients: ClientLimiter::new(config.flow, authorizer.clone(), machinery.store().clone()),
+            tables: Tables::new(machinery.clone(), feeds.clone()),
+            feeds,
+            epochs,
             definitions,
             aggregator,
             machinery,
@@ -220,6 +230,7 @@ impl Gateway {
         let mut out = self.metrics.render();
         self.flow.write_metrics(&mut out);
         self.login.write_metrics(&mut out);
+        self.feeds.write(&mut out);
         write_header(&mut out, "apiserver_longrunning_requests", "gauge", "Open watches.");
         write_sample(&mut out, "apiserver_longrunning_requests", "verb=\"WATCH\"", self.watches.open.load(Relaxed));
         let mut write = |name, kind, help, value: u64| {

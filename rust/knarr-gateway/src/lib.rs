@@ -19,6 +19,7 @@ pub mod cold;
 mod conn;
 pub mod definitions;
 pub mod drain;
+mod feed;
 pub mod flow;
 pub mod forwarder;
 pub mod gateway;

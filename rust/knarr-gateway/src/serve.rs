@@ -6,6 +6,7 @@
 //!     -> aggregated API: its server
 //!     -> object of a served kind: machinery      -> pods/log, exec ...: the node
 //!     -> static document                         -> cold route (Python)          -> health, metrics      -> 404
+//!     -> a feed, whose subscriptions each start at the top again
 //! ```
 
 use std::pin::pin;
@@ -28,6 +29,7 @@ use crate::audit::{self, PendingRequest, Trail, Verdict};
 use crate::authn::impersonate::{impersonate, requested_user};
 use crate::cold::ColdRequest;
 use crate::conn::listen::{Peer, PeerCertificate};
+use crate::feed;
 use crate::gateway::Gateway;
 use crate::leadership;
 use crate::limits::account::{UserLimiter, run_fairly};
@@ -60,7 +62,7 @@ struct RequestContext<'a> {
     info: &'a RequestInfo<'a>,
     user: Arc<User>,
     /// None for a request from this process.
-    peer: Option<&'a Peer>,
+    peer: Option<&'a Arc<Peer>>,
     /// None if the user is exempt from limits.
     client: Option<Arc<Client>>,
 }
@@ -78,9 +80,14 @@ fn account_of(client: &Option<Arc<Client>>) -> Option<&UserLimiter> {
 impl Gateway {
     /// Handles one request. It never fails, because every failure is a response.
     pub(crate) async fn serve_request(self: Arc<Self>, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
-        let started = Instant::now();
-        let (mut parts, body) = request.into_parts();
+        let (parts, body) = request.into_parts();
         let body = Upload::from_incoming(body, parts.version);
+        self.serve_parts(&peer, parts, body).await
+    }
+
+    /// Handles a request, or a subscription of a feed.
+    pub(crate) async fn serve_parts(self: &Arc<Self>, peer: &Arc<Peer>, mut parts: Parts, body: Upload) -> Reply {
+        let started = Instant::now();
         let upgrade = parts.extensions.remove::<OnUpgrade>();
         let uri = parts.uri.clone();
         let info = self.request_info(&parts.method, &uri);
@@ -90,7 +97,7 @@ impl Gateway {
         };
         let pending =
             PendingRequest::new(self.audit.get(), audit_id.as_bytes(), &parts, &info, Some(peer.address.ip()));
-        let identified = self.identify(&peer, &parts.headers, &info).await;
+        let identified = self.identify(peer, &parts.headers, &info).await;
         let sender = identified.as_ref().ok().map(|(user, _)| user.clone());
         let trail = pending.begin_trail(sender.as_deref());
         upgrade::remove_bearer(&mut parts.headers);
@@ -98,14 +105,14 @@ impl Gateway {
             // An aggregated server records the request under the same id.
             parts.headers.insert(&AUDIT_ID, audit_id.clone());
         }
-        let mut answer = match self.check_access(&peer, &parts, &info, identified, trail.as_deref()).await {
+        let mut answer = match self.check_access(peer, &parts, &info, identified, trail.as_deref()).await {
             Err(refused) => reply::rejection(&refused),
             Ok((user, client)) => {
-                let call = RequestContext { parts: &parts, info: &info, user, peer: Some(&peer), client };
+                let call = RequestContext { parts: &parts, info: &info, user, peer: Some(peer), client };
                 audit::with_trail(trail.clone(), pin!(self.serve_with_timeout(&call, body, upgrade))).await
             }
         };
-        self.drain.process_reply(&peer, &parts, &mut answer);
+        self.drain.process_reply(peer, &parts, &mut answer);
         if let Some(trail) = trail {
             self.audit_response(trail, sender.as_ref().map_or("", |user| &user.name), &mut answer).await;
         }
@@ -178,7 +185,7 @@ impl Gateway {
     }
 
     /// Applies impersonation, then authorizes the request unless the path is `open` to anybody.
-    fn authorize_sender(
+    pub(crate) fn authorize_sender(
         &self,
         sender: &Arc<User>,
         parts: &Parts,
@@ -186,6 +193,11 @@ impl Gateway {
         open: bool,
         trail: Option<&Trail>,
     ) -> Result<Arc<User>, Status> {
+        if let Some(list) = feed::implied_list(parts, info) {
+            self.authorize_sender(sender, parts, &list, open, trail)?;
+        }
+        // Every user may open a feed, which shows nothing by itself.
+        let open = open || info.path == knarr_feed::PATH;
         let attributes = info.attributes();
         let user = match requested_user(&parts.headers)? {
             None => sender.clone(),
@@ -265,7 +277,7 @@ impl Gateway {
     ) -> Reply {
         let info = call.info;
         let long_running = info.verb == "watch"
-            || info.path == leadership::PATH
+            || [leadership::PATH, knarr_feed::PATH].contains(&info.path)
             || info.resource.as_ref().is_some_and(route::is_proxied);
         let limit = match timeout::parse_timeout(&call.info.query) {
             // Streams have no time limit. This call only starts a stream, and waits only for the store and the node.
@@ -294,7 +306,7 @@ impl Gateway {
         let (mut usage, mut _in_progress) = (None, None);
         match &call.client {
             Some(client) if long_running => {
-                let watching = call.info.verb == "watch";
+                let watching = call.info.verb == "watch" || call.info.path == knarr_feed::PATH;
                 let weight = if watching { clients::watch_weight(&call.info.query) } else { 1 };
                 usage = Some(self.clients.acquire_usage(client, &call.user, u32::from(!watching), weight)?);
             }
@@ -308,7 +320,7 @@ impl Gateway {
             self.flow.request_seat(&call.user, &call.info.attributes(), call.mutates(), long_running).acquire().await?;
         let mut answer = self.route(call, body, upgrade).await;
         permit.add_headers(answer.headers_mut());
-        stream_usage::hold_until_closed(usage, &mut answer, call.peer);
+        stream_usage::hold_until_closed(usage, &mut answer, call.peer.map(Arc::as_ref));
         Ok(answer)
     }
 
@@ -347,7 +359,7 @@ impl Gateway {
             (registry, backend) = (self.machinery.registry(), self.aggregator.backend(call.info));
         }
         if let Some(backend) = backend {
-            let (peer, client) = (call.peer, call.client.as_ref());
+            let (peer, client) = (call.peer.map(Arc::as_ref), call.client.as_ref());
             let proxied = ProxyRequest { parts: call.parts, info: call.info, user: &call.user, peer, client };
             let proxying = Box::pin(self.proxy_aggregated(&backend, proxied, body, upgrade));
             return proxying.await.unwrap_or_else(|status| reply::status(&status));
@@ -357,6 +369,7 @@ impl Gateway {
         {
             audit::with_current(|trail| trail.record_deprecation(&kind.compiled));
             match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
+                Route::Object if feed::wants_differences(call.parts) => return feed::accept_differences(),
                 Route::Object => {
                     let reply = self.serve_object(call, kind.clone(), found, body).await;
                     if call.info.verb != "watch" {
@@ -383,6 +396,10 @@ impl Gateway {
             }
         }
         let path = call.info.path;
+        if let Some(peer) = call.peer.filter(|_| path == knarr_feed::PATH) {
+            let opened = Box::pin(self.open_feed(peer, call.parts, call.info, body)).await;
+            return opened.unwrap_or_else(|status| reply::status(&status));
+        }
         if matches!(call.info.verb, "get" | "head" | "list") {
             if let Some(reply) = self.statics.respond(path, &call.info.query, &call.parts.headers) {
                 return reply;

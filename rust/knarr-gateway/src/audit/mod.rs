@@ -213,7 +213,9 @@ impl<'a> PendingRequest<'a> {
             address: self.address,
         };
         let version = info.effective_resource().map_or("", |found| &found.version);
-        let streams = info.verb == "watch" || info.effective_resource().is_some_and(route::is_proxied);
+        let streams = info.verb == "watch"
+            || info.path == knarr_feed::PATH
+            || info.effective_resource().is_some_and(route::is_proxied);
         Some(Trail::begin(audit, settings, received, &origin, user, (&attributes, version), streams))
     }
 }

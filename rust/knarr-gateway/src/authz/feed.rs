@@ -8,13 +8,18 @@ use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError, load_record
 use knarr_value::stored;
 use memchr::memmem::Finder;
 
+use crate::authz::epochs::Epochs;
+
 const PODS: &[u8] = b"core/pods/";
+/// PersistentVolumes and their claims, which give a node the Secrets of its CSI volumes.
+const VOLUMES: &[u8] = b"core/persistentvolume";
 const RBAC: &[u8] = b"rbac.authorization.k8s.io/";
 const RBAC_END: &[u8] = b"rbac.authorization.k8s.io0";
 
 /// Forwards store changes to the authorizer.
 pub struct AuthzFeed {
     authorizer: Arc<Authorizer>,
+    epochs: Arc<Epochs>,
 }
 
 /// Splits the `PLURAL/NAMESPACE/NAME` that follows a key's group.
@@ -41,24 +46,31 @@ fn may_gain_references(pod: &Record) -> bool {
 impl AuthzFeed {
     /// Subscribes to the store, then loads the existing roles and bindings. The watch hub must subscribe first, because
     /// the authorizer reads a node's pods from the hub's index.
-    pub fn start(store: &Arc<dyn Store>, authorizer: Arc<Authorizer>) -> Result<(), StoreError> {
-        let feed = Arc::new(Self { authorizer });
+    pub fn start(store: &Arc<dyn Store>, authorizer: Arc<Authorizer>) -> Result<Arc<Epochs>, StoreError> {
+        let feed = Arc::new(Self { authorizer, epochs: Arc::default() });
         store.subscribe(feed.clone());
-        load_records(&**store, (RBAC, RBAC_END), |key, record| feed.apply_change(key, record, None))
+        load_records(&**store, (RBAC, RBAC_END), |key, record| feed.apply_change(key, record, None))?;
+        Ok(feed.epochs.clone())
     }
 
     fn apply_change(&self, key: &[u8], record: Option<&Arc<Record>>, previous: Option<&Arc<Record>>) {
         if key.starts_with(PODS) {
             let (before, now) = (node_of(previous), node_of(record));
             if before != now || record.is_some_and(|record| may_gain_references(record)) {
-                [before, now].into_iter().flatten().for_each(|node| self.authorizer.invalidate_node(&node));
+                for node in [before, now].into_iter().flatten() {
+                    self.authorizer.invalidate_node(&node);
+                    self.epochs.advance_node(&node);
+                }
             }
+        } else if key.starts_with(VOLUMES) && previous.is_some() {
+            self.epochs.advance_all();
         } else if key.starts_with(RBAC)
             && let Some((plural, namespace, name)) = split_key(key)
             && let Some(kind) = RbacKind::from_plural(plural)
         {
             let object = record.and_then(|record| stored::to_value(&record.value, record.mod_revision).ok());
             self.authorizer.apply(kind, namespace, name, object.as_ref());
+            self.epochs.advance_all();
         }
     }
 }

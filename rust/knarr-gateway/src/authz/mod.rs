@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod claim_status;
+pub mod epochs;
 pub mod escalation;
 pub mod feed;
 pub mod node_restriction;

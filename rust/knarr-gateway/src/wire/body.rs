@@ -279,6 +279,17 @@ impl WatchBody {
         }
     }
 
+    pub(crate) fn watcher(&self) -> &Watcher {
+        &self.watcher
+    }
+
+    /// Polls for the watcher's next item, and counts it.
+    pub(crate) fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<WatchItem>> {
+        let item = std::task::ready!(self.watcher.poll_next(cx));
+        self.metrics.frames.fetch_add(item.is_some().into(), Ordering::Relaxed);
+        Poll::Ready(item)
+    }
+
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if let Some(bytes) = self.held.take() {
             return Poll::Ready(Some(bytes));
@@ -286,10 +297,9 @@ impl WatchBody {
         if self.ended {
             return Poll::Ready(None);
         }
-        let item = std::task::ready!(self.watcher.poll_next(cx));
+        let item = std::task::ready!(self.poll_item(cx));
         self.ended = matches!(item, None | Some(WatchItem::End(_)));
         let Some(item) = item else { return Poll::Ready(None) };
-        self.metrics.frames.fetch_add(1, Ordering::Relaxed);
         match item {
             WatchItem::Bookmark(_) => self.pending_writes.add_bookmark(),
             WatchItem::Frame(_) | WatchItem::End(_) => self.pending_writes.add_urgent(),
