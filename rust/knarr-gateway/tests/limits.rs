@@ -194,3 +194,35 @@ async fn large_events_keep_their_place_in_a_watch() {
     let name = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["object"]["metadata"]["name"].clone();
     assert_eq!(events.lines().map(name).collect::<Vec<_>>(), (0..9).map(|n| format!("m{n}")).collect::<Vec<_>>());
 }
+
+/// The runtime has one thread for expensive requests, and the test occupies it.
+#[test]
+fn a_resumed_watch_opens_without_a_thread_for_expensive_requests() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
+    runtime.block_on(async {
+        let (world, client, _) = world(FlowLimits::default()).await;
+        let mut revisions = Vec::new();
+        for name in ["seen", "missed"] {
+            let (_, made) = client.ask("POST", MAPS, &[JSON], &format!(r#"{{"metadata":{{"name":"{name}"}}}}"#)).await;
+            let made: serde_json::Value = serde_json::from_str(&made).unwrap();
+            revisions.push(format!("resourceVersion={}", made["metadata"]["resourceVersion"].as_str().unwrap()));
+        }
+        let (seen, newest) = (&revisions[0], &revisions[1]);
+        let (_release, blocked) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || blocked.recv());
+        let watch = async |query: &str, wait: Duration| {
+            let (client, path) = (user(&world, "busy"), format!("{MAPS}?watch=1&{query}"));
+            tokio::time::timeout(wait, client.response("GET", &path, &[], "")).await
+        };
+
+        let mut resumed = watch(seen, Duration::from_secs(60)).await.expect("it needs no thread");
+        assert!(next_piece(&mut resumed).await.contains("missed"));
+        let current = watch(&format!("{newest}&labelSelector=a"), Duration::from_secs(60)).await;
+        assert_eq!(current.expect("it has nothing to match").status(), 200);
+
+        let with_objects = format!("{newest}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan");
+        for expensive in ["resourceVersion=0", &with_objects, &format!("{seen}&labelSelector=a")] {
+            assert!(watch(expensive, Duration::from_millis(100)).await.is_err(), "{expensive} has opened inline");
+        }
+    });
+}
