@@ -3,7 +3,10 @@
 Method: the code must still offer every line of interface.txt.
 """
 
+import importlib
+import inspect
 import re
+import typing
 
 import pytest
 
@@ -17,6 +20,20 @@ WHOLE_MODULES = ("knarr.types", "knarr.containerd.api")
 
 def test_everything_recorded_is_still_offered():
     assert missing(RECORD.read_text().splitlines(), lines()) == []
+
+
+def test_all_annotations_can_be_evaluated():
+    """inspect.signature evaluates them, so a name that only type checkers import would raise NameError."""
+    values = [
+        getattr(importlib.import_module(module.name), name) for module in public_modules() for name in module.names
+    ]
+    classes = list(filter(inspect.isclass, values))
+    members = [getattr(member, "fget", member) for each in classes for _, member in inspect.getmembers(each)]
+    functions = [each for each in (*values, *members) if inspect.isfunction(each) or inspect.ismethod(each)]
+    assert len(functions) > 100
+    for each in (*classes, *functions):
+        typing.get_type_hints(each)
+    assert "reconcile" in inspect.signature(importlib.import_module("knarr.operators").Controller).parameters
 
 
 def test_the_manual_shows_only_public_names():

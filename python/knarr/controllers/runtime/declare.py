@@ -37,6 +37,7 @@ from typing import (
 )
 
 from knarr.client.protocol import Resource
+from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import (
     Every,
     ItsController,
@@ -52,9 +53,6 @@ from knarr.controllers.runtime.wakes import (
 lazy from knarr._core import View
 lazy from knarr.client.errors import ApiError
 lazy from knarr.client.protocol import Object
-
-if TYPE_CHECKING:
-    from knarr.controllers.runtime.plan import Plan
 
 
 @dataclass(frozen=True, slots=True)
