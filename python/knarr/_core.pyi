@@ -1234,6 +1234,11 @@ class Tracker:
         """The rows that are new or differ in a declared field since the last call, and the uids of the removed ones.
         With the uid of a controller: only its rows, after any change. Discard the tracker if this raises."""
 
+    def selected_changes(
+        self, lens: Lens, selector: dict[str, Any] | None, namespace: str
+    ) -> tuple[list[Any], list[str]]:
+        """Like `changes`, for the rows that match a LabelSelector, after any change. Always pass the same selector."""
+
 @final
 class Lens:
     """The rows of one kind, as one controller declared them."""

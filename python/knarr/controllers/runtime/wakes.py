@@ -92,7 +92,7 @@ class Related(Wakes):
     This mapping ignores the objects that exist at the start, so the related objects must also wake their own keys.
     """
 
-    changes: Itself | NamedByField
+    changes: Itself | NamedByField | NamedByLabel
     keys: Callable[[Any, str], list[str]]  # Gets the views and a key of `changes`.
 
 

@@ -6,16 +6,22 @@ Source: kubernetes `pkg/controller/util/endpoint/controller_utils.go`, `k8s.io/e
 
 import json
 import socket
-from collections.abc import Iterable
+from datetime import datetime, timedelta
 from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
+from knarr.controllers.runtime.cached import Tracker, core_lens
 from knarr.controllers.runtime.declare import ObjectRow, Views
 
 TRIGGER_TIME: Final = "endpoints.kubernetes.io/last-change-trigger-time"
 SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
 MANAGED_BY_LABEL: Final = "endpointslice.kubernetes.io/managed-by"
 HEADLESS_LABEL: Final = "service.kubernetes.io/headless"
+# Each write stores a whole object, and sends it to every kube-proxy. So a large Service pauses after its writes, and
+# the changes of that time share the next ones. This rate is 20 full slices a second, kube-controller-manager's default.
+_ENDPOINTS_PER_SECOND: Final = 2000
+_PAUSE_SECONDS_MAX: Final = 0.5  # The pause counts towards the age of Services on the nodes.
+_PORT_SETS_MAX: Final = 256  # Each pod may have other port numbers, so their cache needs a limit.
 
 
 class Service(ObjectRow):
@@ -92,18 +98,46 @@ POD_FIELDS = (
 )
 
 
-def trigger_time_annotation(service: Service, pods: Iterable[Pod]) -> Object:
-    """The annotation with the time of the change that caused this write. Proxies use it to measure their delay."""
-    times = (time for time in (service.created, *(pod.ready_since for pod in pods)) if time)
-    latest = max(times, default="")
-    return {TRIGGER_TIME: latest} if latest else {}
+class ServicePods:
+    """Follows the pods of one version of a Service, and paces the Service's writes."""
 
+    def __init__(self, service: Service) -> None:
+        self.service = service._replace(revision=0)
+        self.ports = PortEncoder(service)
+        self._tracker = Tracker()
+        self._trigger_time = service.created or ""
+        self._paused_until: datetime | None = None
 
-def endpoint_pods(views: Views, service: Service, *, terminating: bool) -> list[Pod]:
-    """The selected pods that have an address and have not ended. `terminating` includes pods that are being deleted."""
-    selected = views[Pod].labelled(service.selector, service.namespace)
-    pods = [pod for pod in selected if pod.ips and pod.phase not in ("Succeeded", "Failed")]
-    return pods if terminating or service.publishes_not_ready else [pod for pod in pods if pod.deleted is None]
+    def follows(self, service: Service) -> bool:
+        """Whether all fields of the Service that affect its endpoints are unchanged."""
+        return self.service == service._replace(revision=0)
+
+    def changes(self, views: Views) -> tuple[list[Pod], list[str]]:
+        """Returns the new or changed pods that have an address and have not ended, and the uids of the other pods that
+        have changed or are no longer selected."""
+        selector = {"matchLabels": self.service.selector}
+        changed, gone = self._tracker.selected_changes(core_lens(views, Pod), selector, self.service.namespace)
+        pods = []
+        for pod in changed:
+            if pod.ips and pod.phase not in ("Succeeded", "Failed"):
+                pods.append(pod)
+                self._trigger_time = max(self._trigger_time, pod.ready_since or "")
+            else:
+                gone.append(pod.uid)
+        return pods, gone
+
+    def trigger_time_annotation(self) -> Object:
+        """The annotation with the time of the change that caused this write. Proxies use it to measure their delay."""
+        return {TRIGGER_TIME: self._trigger_time} if self._trigger_time else {}
+
+    def pause(self, now: datetime, endpoints_written: int) -> None:
+        seconds = min(endpoints_written / _ENDPOINTS_PER_SECOND, _PAUSE_SECONDS_MAX)
+        self._paused_until = now + timedelta(seconds=seconds)
+
+    def seconds_paused(self, now: datetime) -> float:
+        """How much longer the next reconcile must wait. A clock that was set back ends the pause."""
+        left = (self._paused_until - now).total_seconds() if self._paused_until else 0.0
+        return left if 0 < left <= _PAUSE_SECONDS_MAX else 0.0
 
 
 class PortEncoder:
@@ -122,6 +156,8 @@ class PortEncoder:
                 if (name := (port.get("name", ""), port.get("protocol", "TCP"))) in self._targets:
                     numbers.setdefault(name, int(port["containerPort"]))
         if (key := frozenset(numbers.items())) not in self._texts:
+            if len(self._texts) >= _PORT_SETS_MAX:
+                self._texts.clear()
             self._texts[key] = json.dumps(_resolve_ports(self._service, numbers))
         return self._texts[key]
 
@@ -141,8 +177,8 @@ def _resolve_ports(service: Service, numbers: dict[tuple[str, str], int]) -> lis
     return ports
 
 
-def target_ref(pod: Pod) -> Object:
-    return {"kind": "Pod", "namespace": pod.namespace, "name": pod.name, "uid": pod.uid}
+def target_ref(namespace: str, name: str, uid: str) -> Object:
+    return {"kind": "Pod", "namespace": namespace, "name": name, "uid": uid}
 
 
 def dns_hostname(pod: Pod, service: Service) -> str:

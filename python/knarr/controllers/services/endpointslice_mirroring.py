@@ -59,11 +59,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Mirror the Endpoints with the key `namespace/name` to EndpointSlices."""
     plan = Plan()
     namespace, name = split(key)
-    source = views[Endpoints].get(namespace, name)
     service = views[Service].get(namespace, name)
+    # Each change of a pod wakes a Service with a selector, so its large Endpoints are not even read.
+    source = views[Endpoints].get(namespace, name) if service is not None and not service.selector else None
     selector = {"matchLabels": {SERVICE_NAME_LABEL: name, MANAGED_BY_LABEL: MANAGER}}
     slices = [row for row in views[Slice].selected(selector, namespace) if row.deleted is None]
-    if source is None or not _should_mirror(source) or service is None or service.selector:
+    if source is None or not _should_mirror(source):
         plan.writes += [delete_object(ENDPOINT_SLICES, row) for row in slices]
         return plan
     if source.deleted is not None:

@@ -30,7 +30,7 @@ from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
-from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel
+from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel, Related
 from knarr.controllers.services import _address_pool as pool_rules
 from knarr.controllers.services._balancer_nodes import BalancerNodes, Node, current_nodes, current_pool
 from knarr.controllers.services._endpoints import SERVICE_NAME_LABEL
@@ -291,6 +291,12 @@ def _local_nodes(views: Views, service: Service, family: Family) -> set[str] | N
     return {each["nodeName"] for each in endpoints if each.get("nodeName") and _is_ready(each)}
 
 
+def _if_local(views: Views, key: str) -> list[str]:
+    """The key of a Service whose endpoints have changed, if its status depends on them."""
+    service = views[Service].get(*split(key))
+    return [key] if service is not None and service.policy == "Local" else []
+
+
 def _is_ready(endpoint: Object) -> bool:
     return (endpoint.get("conditions") or {}).get("ready") is not False
 
@@ -316,7 +322,7 @@ CONTROLLER = Controller(
         Watch(SERVICES, Service, (Itself(),)),
         Watch(SERVICES, BalancerStatus, (Itself(fields=("status.conditions",)),)),
         Watch(NODES, Node, (Every(Service, _BALANCERS),)),
-        Watch(ENDPOINT_SLICES, Slice, (NamedByLabel(SERVICE_NAME_LABEL),), labels=True),
+        Watch(ENDPOINT_SLICES, Slice, (Related(NamedByLabel(SERVICE_NAME_LABEL), _if_local),), labels=True),
     ),
     writes=(Writes(SERVICES, ("patch",), "status", fields=("status.loadBalancer", "status.conditions")),),
     reconcile=partial(unless_replaced, reconcile),

@@ -271,6 +271,21 @@ impl Tracker {
         };
         Ok((lens.build_rows(py, &view, changed)?, gone.iter().map(ToString::to_string).collect()))
     }
+
+    /// Like `changes`, for the rows of a namespace that match a LabelSelector.
+    fn selected_changes<'py>(
+        &mut self,
+        lens: &Bound<'py, Lens>,
+        selector: Option<&Bound<'py, PyDict>>,
+        namespace: &str,
+    ) -> PyResult<(Bound<'py, PyList>, Vec<String>)> {
+        let (py, lens) = (lens.py(), lens.get());
+        let selector = parse_selector(selector, Selector::from_label_selector)?;
+        let view = lock(&lens.view);
+        let (changed, gone) =
+            self.0.update(view.pool(), &mut view.select(&selector, Some(namespace)).into_iter(), None);
+        Ok((lens.build_rows(py, &view, changed)?, gone.iter().map(ToString::to_string).collect()))
+    }
 }
 
 #[pyclass(frozen, module = "knarr._core")]

@@ -3,7 +3,6 @@
 from datetime import timedelta
 from typing import Any
 
-import pytest
 from knarr.client.resources import (
     ENDPOINT_SLICES,
     ENDPOINTS,
@@ -27,6 +26,16 @@ def endpoints_world() -> World:
     w = World(endpoints.CONTROLLER, endpointslice.CONTROLLER)
     w.put(NODES, {"metadata": {"name": "n1", "labels": {"topology.kubernetes.io/zone": "z"}}})
     return w
+
+
+def settle(w: World) -> int:
+    """Like `World.settle`, but waits out the pauses of large Services."""
+    writes = 0
+    while keys := w.told():
+        w.now += timedelta(seconds=1)
+        writes += sum(len(w.step(*key).writes) for key in keys)
+        assert writes < 1000, "the controllers do not come to rest"
+    return writes
 
 
 def test_endpoints_say_who_is_ready_serving_and_terminating() -> None:
@@ -104,24 +113,6 @@ def test_what_has_slices_already_or_is_no_endpoints_at_heart_is_not_mirrored() -
     assert [reason for reason, _ in w.events] == ["TooManyAddressesToMirror"]
 
 
-def test_a_large_cluster_hears_of_many_changes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(endpointslice, "_BATCHING_NODES_MIN", 2)
-    monkeypatch.setattr(endpointslice, "_NODES_PER_SECOND", 0.2)
-    w = World(endpointslice.CONTROLLER)
-    for n in (1, 2):
-        w.put(NODES, {"metadata": {"name": f"n{n}"}})
-    w.put(SERVICES, service())
-    assert w.settle() == 1
-    for n in range(3):
-        w.put(PODS, pod(f"p{n}", f"10.0.1.{n}"))
-        w.now += timedelta(seconds=1)
-        assert w.step("endpointslice", "n/s").requeue_after == pytest.approx(9 - n, abs=0.1)
-    assert w.of(ENDPOINT_SLICES)[0]["endpoints"] == []
-    w.now += timedelta(seconds=7)
-    w.step("endpointslice", "n/s")
-    assert len(w.of(ENDPOINT_SLICES)[0]["endpoints"]) == 3
-
-
 def test_headless_services_have_host_names_and_unready_ones_if_asked() -> None:
     w = endpoints_world()
     w.put(SERVICES, service(clusterIP="None", publishNotReadyAddresses=True))
@@ -138,12 +129,12 @@ def test_families_and_hundreds_get_slices_of_their_own() -> None:
     w.put(SERVICES, service(ipFamilies=["IPv4", "IPv6"]))
     for n in range(150):
         w.put(PODS, pod(f"p{n}", f"10.0.1.{n} fd00::{n + 1}"))
-    w.settle()
+    settle(w)
     sizes = sorted((s["addressType"], len(s["endpoints"])) for s in w.of(ENDPOINT_SLICES))
     assert sizes == [("IPv4", 50), ("IPv4", 100), ("IPv6", 50), ("IPv6", 100)]
     before = {s["metadata"]["name"]: s["metadata"]["resourceVersion"] for s in w.of(ENDPOINT_SLICES)}
     w.remove(PODS, "n", "p0")
-    assert w.settle() == 3, "one slice of each family, and the Endpoints"
+    assert settle(w) == 3, "one slice of each family, and the Endpoints"
     after = {s["metadata"]["name"]: s["metadata"]["resourceVersion"] for s in w.of(ENDPOINT_SLICES)}
     assert sum(before[name] != after[name] for name in before) == 2
 
