@@ -13,6 +13,7 @@ Unlike in Kubernetes, Events are recorded only when the status changes. And if s
 of them are kept up to date.
 """
 
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Annotated, Any, Final
 
@@ -21,11 +22,13 @@ from knarr.client.resources import POD_DISRUPTION_BUDGETS, PODS
 from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers._pods import resolve_percentage
 from knarr.controllers.nodes import _scales
-from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
+from knarr.controllers.runtime.cached import Tracker, core_lens
+from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Views, Watch, Writes
+from knarr.controllers.runtime.kept import keep_state, take_state
 from knarr.controllers.runtime.objects import set_condition, split
 from knarr.controllers.runtime.plan import Event, Plan
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
-from knarr.kits.objects import find_condition
+from knarr.kits.objects import find_condition, find_controller
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _CONDITION_TYPE: Final = "DisruptionAllowed"
@@ -50,14 +53,60 @@ class Pod(ObjectRow):
     node: Annotated[str | None, "spec.nodeName"]  # Declared only so that binding a pod causes a reconcile.
 
 
+class _SelectedPods:
+    """The pods that a selector matches, by uid. A large budget keeps them between reconciles (`runtime/kept.py`)."""
+
+    def __init__(self, budget: Budget) -> None:
+        self.selector = budget.selector
+        self.owner_of: dict[str, str] = {}  # The uid of each pod's controller; "" for none.
+        self.healthy: set[str] = set()  # Ready and not deleted.
+        self._namespace = budget.namespace
+        self._by_owner: dict[str, dict[str, None]] = {}
+        self._tracker = Tracker()
+
+    def __len__(self) -> int:
+        return len(self.owner_of)
+
+    def update(self, views: Views) -> None:
+        changed, gone = self._tracker.selected_changes(core_lens(views, Pod), self.selector, self._namespace)
+        for uid in gone:
+            self._set_owner(uid, None)
+            self.healthy.discard(uid)
+        for pod in changed:
+            self._set_owner(pod.uid, (find_controller(pod.owners) or {}).get("uid", ""))
+            (self.healthy.add if pod.deleted is None and pod.ready == "True" else self.healthy.discard)(pod.uid)
+
+    def named(self, views: Views, names: Iterable[str]) -> list[Pod]:
+        pods = (views[Pod].get(self._namespace, name) for name in sorted(names))
+        return [pod for pod in pods if pod is not None and pod.uid in self.owner_of]
+
+    def one_of_each_owner(self, views: Views) -> list[Pod]:
+        return [pod for uids in self._by_owner.values() if (pod := views[Pod].of_uid(next(iter(uids))))]
+
+    def _set_owner(self, uid: str, owner: str | None) -> None:
+        if (before := self.owner_of.get(uid)) == owner:
+            return
+        if before is not None:
+            del self.owner_of[uid], self._by_owner[before][uid]
+            if not self._by_owner[before]:
+                del self._by_owner[before]
+        if owner is not None:
+            self.owner_of[uid] = owner
+            self._by_owner.setdefault(owner, {})[uid] = None
+
+
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Update the status of the PodDisruptionBudget with the key `namespace/name`."""
     plan = Plan()
     budget = views[Budget].get(*split(key))
+    pods: _SelectedPods | None = take_state(views, key)
     if budget is None:
         views.memory.pop(key, None)
         return plan
-    pods = views[Pod].selected(budget.selector, budget.namespace)
+    if pods is None or pods.selector != budget.selector:
+        pods = _SelectedPods(budget)
+    pods.update(views)
+    keep_state(views, key, pods, len(pods), len(views[Pod]))
     before = budget.status or {}
     regarding = reference_to(POD_DISRUPTION_BUDGETS, budget)
     events: list[Event] = []
@@ -73,10 +122,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         generation = int(before.get("observedGeneration") or 0)
     else:
         expected, plan.requeue_after = total.replicas, _RECHECK_SECONDS if total.asked else None
-        granted = (before.get("disruptedPods") or {}) | _late_evictions(views.memory.get(key, {}), before, pods, now)
-        disrupted = _pending_evictions(plan, budget, granted, pods, now)
+        listed, dropped = before.get("disruptedPods") or {}, views.memory.get(key, {})
+        evicted = pods.named(views, listed | dropped)
+        granted = listed | _late_evictions(dropped, before, evicted, now)
+        disrupted = _pending_evictions(plan, budget, granted, evicted, now)
         _save_evictions(views, key, {name: time for name, time in granted.items() if name not in disrupted}, now)
-        healthy = sum(pod.deleted is None and pod.ready == "True" and pod.name not in disrupted for pod in pods)
+        healthy = len(pods.healthy) - sum(pod.uid in pods.healthy for pod in evicted if pod.name in disrupted)
         if not pods:
             events.append(Event(regarding, "NoPods", "No matching pods found"))
         if total.unmanaged:
@@ -162,9 +213,9 @@ def _pending_evictions(
     return disrupted
 
 
-def _expected_pods(views: Views, budget: Budget, pods: list[Pod]) -> tuple[_scales.ExpectedPods, int]:
+def _expected_pods(views: Views, budget: Budget, pods: _SelectedPods) -> tuple[_scales.ExpectedPods, int]:
     """The expected number of pods, and how many of them must be healthy. Raises UnknownScale."""
-    owners = ((pod.name, pod.owners) for pod in pods)
+    owners = ((pod.name, pod.owners) for pod in pods.one_of_each_owner(views))
     if budget.max_unavailable is not None:
         total = _scales.count_expected_pods(views, budget.namespace, owners)
         return total, max(0, total.replicas - resolve_percentage(budget.max_unavailable, total.replicas))
@@ -176,15 +227,15 @@ def _expected_pods(views: Views, budget: Budget, pods: list[Pod]) -> tuple[_scal
     return _scales.ExpectedPods(0), 0
 
 
-def _overlap_warnings(views: Views, budget: Budget, pods: list[Pod]) -> list[Event]:
+def _overlap_warnings(views: Views, budget: Budget, pods: _SelectedPods) -> list[Event]:
     """Warn if another budget selects one of the pods too, because such a pod cannot be evicted. Only one pod is named.
 
     The check reads every budget of the namespace, so it runs only when the spec or the number of pods has changed.
     """
-    ours = {pod.uid for pod in pods}
+    ours = pods.owner_of
     others = (other for other in views[Budget].in_namespace(budget.namespace) if ours and other.uid != budget.uid)
     for other in others:
-        for pod in views[Pod].selected(other.selector, budget.namespace):
+        for pod in views[Identity].selected(other.selector, budget.namespace):
             if pod.uid in ours:
                 message = (
                     f'Pod "{pod.namespace}"/"{pod.name}" matches multiple PodDisruptionBudgets.  '
@@ -245,6 +296,7 @@ CONTROLLER = Controller(
     watches=(
         Watch(POD_DISRUPTION_BUDGETS, Budget, (Itself(),)),
         Watch(PODS, Pod, (SelectedBy(Budget, "spec.selector"),), labels=True),
+        Watch(PODS, Identity),
         *_scales.WATCHES,
     ),
     writes=(Writes(POD_DISRUPTION_BUDGETS, ("patch",), "status", ("status",)),),

@@ -2,16 +2,11 @@
 
 It adopts matching pods without a controller, and releases pods that no longer match. It creates pods in growing
 batches (slow start), and deletes the least valuable ones first. The view counts the pods. Individual pods are read
-only when some must be deleted. Source: kubernetes `pkg/controller/replicaset/replica_set.go`, `controller_utils.go`.
+only when some must be deleted (`_deletion_order.py`). Source: kubernetes `pkg/controller/replicaset/replica_set.go`.
 Kubernetes also has one implementation for both kinds: an adapter turns a ReplicationController into a ReplicaSet
 (`pkg/controller/replication/conversion.go`). Here, only the resource and the form of the selector differ.
-
-The order of deletion differs from that of Kubernetes. The restarts of all init containers count, not only those of
-sidecars. Pods that share a node go first even without a Deployment.
 """
 
-import math
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -29,10 +24,12 @@ from knarr.controllers._pods import (
     seconds_until_available,
 )
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
+from knarr.controllers.runtime.kept import KEPT_PODS_MIN, keep_state, take_state
 from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
 from knarr.controllers.workloads._backoff import Replacements
+from knarr.controllers.workloads._deletion_order import ENDED, DeletionOrder, Pod
 from knarr.controllers.workloads._release_gate import (
     GATE_FIELD,
     has_other_gate,
@@ -42,10 +39,9 @@ from knarr.controllers.workloads._release_gate import (
 )
 from knarr.conventions.release_gate import DRAIN
 from knarr.kits.objects import find_condition
-from knarr.kits.text.timestamps import format_time, time_or_none
+from knarr.kits.text.timestamps import format_time
 
 _BURST: Final = 500  # pods created or deleted per reconcile
-_ENDED: Final = ("Succeeded", "Failed")
 _COUNTS: Final = ("replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas", "observedGeneration")
 _POD_FIELDS: Final = (
     "metadata.deletionTimestamp",
@@ -69,20 +65,6 @@ class Owner(ObjectRow):
     status: Annotated[dict[str, Any] | None, "status"]
     gate: Annotated[str | None, GATE_FIELD]
     drains: Annotated[str | None, f"metadata.annotations['{DRAIN}']"]
-
-
-class Pod(ObjectRow):
-    labels: Annotated[dict[str, str] | None, "metadata.labels"]
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
-    created: Annotated[str | None, "metadata.creationTimestamp"]
-    cost: Annotated[str | None, "metadata.annotations['controller.kubernetes.io/pod-deletion-cost']"]
-    node: Annotated[str | None, "spec.nodeName"]
-    phase: Annotated[str | None, "status.phase"]
-    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
-    ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
-    restarts: Annotated[int | None, "status.containerStatuses[max].restartCount"]
-    init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
-    gate: Annotated[str | None, GATE_FIELD]
 
 
 class PodGroup(NamedTuple):
@@ -153,6 +135,7 @@ class ReplicaReconciler:
         found = views[Owner].get(*split(key))
         if found is None:
             views.memory.pop(key, None)
+            take_state(views, key)
             return plan
         selector = self.selector(found)
         if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
@@ -165,7 +148,7 @@ class ReplicaReconciler:
             _scale_pods(state, key, groups)
             if any(has_other_gate(pods.ready, pods.gate, found.gate) for pods in active):
                 plan.writes += update_gates(in_same_namespace(found, views[Pod].controlled_by(found.uid)), found.gate)
-        _write_status(state, active, sum(pods.number for pods in groups if pods.deleted and pods.phase not in _ENDED))
+        _write_status(state, active, sum(pods.number for pods in groups if pods.deleted and pods.phase not in ENDED))
         return plan
 
     def _adopt_and_release(self, views: Views, found: Owner, selector: dict[str, Any] | None) -> list[Write]:
@@ -199,7 +182,7 @@ class _ReconcileState:
 
 
 def _is_active(pod: Pod | PodGroup | ReadyGroup) -> bool:
-    return pod.deleted is None and pod.phase not in _ENDED
+    return pod.deleted is None and pod.phase not in ENDED
 
 
 def _count_delayed(state: _ReconcileState, key: str, groups: Sequence[PodGroup], missing: int) -> int:
@@ -233,78 +216,34 @@ def _scale_pods(state: _ReconcileState, key: str, groups: Sequence[PodGroup]) ->
         body = with_gate(body, found.gate)
         plan.writes += create_pods(regarding, [body] * min(due, _BURST, pods_per_plan_max(body)))
     elif missing < 0:
-        strays = {pod.uid for pod in state.views[Pod].strays(found.uid, state.selector)}
-        owned = [pod for pod in state.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _is_active(pod)]
-        ranked = sort_for_deletion(
-            in_same_namespace(found, owned), _related_pods_per_node(state.views, found), state.now, found.min_ready or 0
-        )
-        surplus = ranked[: min(-missing, _BURST)]
+        surplus = _surplus_pods(state, key, min(-missing, _BURST), wanted)
         drains = request_drain(regarding, surplus, 0) if found.drains else []
         plan.writes += [*drains, *(delete_pod(regarding, pod, 1 if drains else 0) for pod in surplus)]
     if missing:
         plan.report.append(f"{active} pods, {wanted} wanted")
 
 
-def _related_pods_per_node(views: Views, found: Owner) -> Counter[str]:
-    """Count the active pods on each node, because pods that share a node are deleted first.
+def _surplus_pods(state: _ReconcileState, key: str, count: int, wanted: int) -> list[Pod]:
+    """The `count` pods to delete. The set has already released the pods that it no longer selects."""
+    views, found = state.views, state.found
+    version = found, _related_sets(views, found), found.min_ready or 0, state.now
+    order: DeletionOrder | None = take_state(views, key)
+    if order is None or not order.is_valid(*version):
+        order = DeletionOrder(*version)
+    surplus = order.first(views, count, state.now)
+    if wanted >= KEPT_PODS_MIN:
+        keep_state(views, key, order, len(order), len(views[Pod]))
+    return surplus
 
-    The count covers this owner and the other sets of the same Deployment.
-    """
-    count: Counter[str] = Counter()
+
+def _related_sets(views: Views, found: Owner) -> set[str]:
+    """The uids of this owner and of the other sets of the same Deployment."""
     members = {found.uid}
     owners = views[OwnerParent].of_uid(found.uid)
     for owner in (owners.owners if owners else None) or ():
         if owner.get("controller"):
             members.update(row.uid for row in in_same_namespace(found, views[OwnerParent].controlled_by(owner["uid"])))
-    for member in members:
-        for pod in in_same_namespace(found, views[Pod].controlled_by(member)):
-            if pod.node and _is_active(pod):
-                count[pod.node] += 1
-    return count
-
-
-def sort_for_deletion(
-    pods: list[Pod], related: Counter[str], now: datetime | None = None, min_ready: int = 0
-) -> list[Pod]:
-    """Sort the pods, the least valuable first. Without `now`, ages are compared exactly and every ready pod counts as
-    available. Source: `controller_utils.go`, ActivePodsWithRanks.Less."""
-    phases = {"Pending": 0, "Unknown": 1, "Running": 2}
-
-    def order(pod: Pod) -> tuple[Any, ...]:
-        ready = pod.ready == "True"
-        return (
-            bool(pod.node),
-            phases.get(pod.phase or "Pending", 0),
-            ready,
-            _parse_deletion_cost(pod.cost),
-            now is None or seconds_until_available(pod.ready, pod.ready_since, min_ready, now) == 0,
-            -related[pod.node or ""],
-            _age_sort_key(pod.ready_since, now) if ready else 0,
-            -(pod.restarts or 0),
-            -(pod.init_restarts or 0),
-            _age_sort_key(pod.created, now),
-            pod.uid,
-        )
-
-    return sorted(pods, key=order)
-
-
-def _age_sort_key(time: str | None, now: datetime | None) -> float:
-    """A sort key for age, lowest if unknown. Ages are rounded down to a power of two of nanoseconds, so that
-    scaling down does not always take the pods that were replaced last, which often share a zone."""
-    parsed = time_or_none(time)
-    if parsed is None:
-        return -math.inf
-    if now is None:
-        return -parsed.timestamp()
-    return max(0, int((now - parsed).total_seconds() * 1e9)).bit_length()
-
-
-def _parse_deletion_cost(text: str | None) -> int:
-    try:
-        return int(text) if text else 0
-    except ValueError:
-        return 0
+    return members
 
 
 def _count_available(state: _ReconcileState, ready: int) -> int:

@@ -30,8 +30,10 @@ from knarr.controllers.workloads._daemonset.nodes import REVISION, DaemonSet, No
 from knarr.controllers.workloads._daemonset.rollout import (
     RolloutStep,
     allows_surge,
+    counted_pods,
     has_current_template,
     plan_rolling_update,
+    replacements_max,
 )
 from knarr.controllers.workloads._release_gate import (
     GATE_FIELD,
@@ -80,8 +82,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     census = take_census(views, key, found, newest.hash, now)
     if newest.duplicates:
         census.open_all()
-    elif found.rolling is not None:
-        census.open_outdated(_BURST, rejections)
+    census.open_empty(_BURST, rejections)
+    if found.rolling is not None:
+        census.open_outdated(_next_replacements(found, census), rejections)
     pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found, census))
     state = _ReconcileState(
         views=views,
@@ -107,6 +110,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if not plan.writes and _is_complete(state):
         plan.writes += end_gate(DAEMON_SETS, found, found.annotations)
     return plan
+
+
+def _next_replacements(found: DaemonSet, census: Census) -> int:
+    """An upper bound on the available pods that this reconcile replaces."""
+    settled = census.settled_counts()
+    busy = settled.surging if allows_surge(found) else settled.scheduled + settled.misscheduled - settled.serving
+    return min(_BURST, max(0, replacements_max(found, len(census.wanted)) - busy))
 
 
 def _is_complete(state: _ReconcileState) -> bool:
@@ -179,13 +189,9 @@ def _claim_pods(views: Views, plan: Plan, found: DaemonSet, census: Census) -> l
 
 
 def _group_by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
-    """Group pods by node, with bound pods first and then by age, oldest first.
-
-    A pod is skipped if it has ended and is being deleted.
-    """
     on_nodes: dict[str, list[Pod]] = {}
-    for pod in sorted(pods, key=lambda pod: (not pod.node, pod.created or "", pod.name)):
-        if pod.target and not (pod.ended and pod.deleted):
+    for pod in counted_pods(pods):
+        if pod.target:
             on_nodes.setdefault(pod.target, []).append(pod)
     return on_nodes
 
@@ -250,7 +256,8 @@ def _plan_pod_writes(state: _ReconcileState, step: RolloutStep) -> None:
     group = _PODS_GROUP + 1 if drains else _PODS_GROUP
     state.plan.writes += [*drains, *(delete_pod(regarding, pod, group) for pod in step.delete[:_BURST])]
     if step.create or step.delete:
-        state.plan.report.append(f"{len(step.create)} nodes lack a pod, {len(step.delete)} pods are too many")
+        lacking = len(step.create) + len(state.census.empty)
+        state.plan.report.append(f"{lacking} nodes lack a pod, {len(step.delete)} pods are too many")
 
 
 def _write_status(state: _ReconcileState) -> None:
@@ -259,15 +266,15 @@ def _write_status(state: _ReconcileState) -> None:
     first = [state.pods[node][0] for node in existing & state.wanted]
     # Check every pod, not just each node's first, because a surge update waits for the second pod to be available.
     waits = {pod.uid: pod.seconds_until_available(found, state.now) for pods in state.pods.values() for pod in pods}
-    if later := [wait for wait in waits.values() if wait]:
+    if later := [wait for wait in (*waits.values(), state.census.seconds_until_available(state.now)) if wait]:
         requeue(state.plan, min(later) + 0.01)
     available = settled.available + sum(waits[pod.uid] == 0.0 for pod in first)
     status: Object = {
         "observedGeneration": found.generation or 0,
         "desiredNumberScheduled": len(state.census.wanted),
-        "currentNumberScheduled": settled.nodes + len(first),
-        "numberMisscheduled": len(existing - state.wanted),
-        "numberReady": settled.available + sum(pod.ready == "True" for pod in first),
+        "currentNumberScheduled": settled.scheduled + len(first),
+        "numberMisscheduled": settled.misscheduled + len(existing - state.wanted),
+        "numberReady": settled.ready + sum(pod.ready == "True" for pod in first),
         "updatedNumberScheduled": settled.updated
         + sum(has_current_template(found, pod, state.newest.hash) for pod in first),
         "numberAvailable": available,

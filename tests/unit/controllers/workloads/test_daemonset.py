@@ -5,6 +5,7 @@ more, each matching node must have exactly one pod with the newest template, and
 not write anything.
 """
 
+import copy
 import random
 from datetime import timedelta
 from typing import Any
@@ -375,25 +376,58 @@ def test_nodes_whose_pods_are_refused_hold_up_no_others(surge: bool, monkeypatch
     assert status(w)["numberReady"] == (6 if surge else 3)
 
 
-@pytest.mark.parametrize("limits", [(2, 0), ("20%", 0), (0, 2)])
+def change_one_pod(w: World, rng: random.Random) -> None:
+    """A pod starts, stops, fails, or changes its readiness."""
+    pod = rng.choice(w.of(PODS))
+    if "deletionTimestamp" in pod["metadata"] and rng.random() < 0.7:
+        w.end(pod)
+        return
+    required = pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    spec = pod["spec"] | {"nodeName": required["nodeSelectorTerms"][0]["matchFields"][0]["values"][0]}
+    ready = {"type": "Ready", "status": rng.choice(["True"] * 9 + ["False"]), "lastTransitionTime": format_time(w.now)}
+    phase = "Failed" if rng.random() < 0.02 else "Running"
+    w.put(PODS, pod | {"spec": spec, "status": {"phase": phase, "conditions": [ready]}})
+
+
+@pytest.mark.parametrize("min_ready", [0, 2])
+@pytest.mark.parametrize("limits", [(2, 0), ("50%", 0), (0, 2), (0, "50%")])
 def test_counting_settled_nodes_gives_the_same_plans_as_examining_them(
-    limits: Any, monkeypatch: pytest.MonkeyPatch
+    limits: Any, min_ready: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(daemonset, "_BURST", 3)
     w, rng = world(12, "a", *limits), random.Random(1)
     settle(w)
-    memory = w.views["daemonset"].memory
-    for turn in range(80):
-        if turn % 30 == 0:
+    set_spec(w, minReadySeconds=min_ready)
+    views = w.views["daemonset"]
+    for turn in range(120):
+        if turn % 40 == 0:
             change(w, f"image-{turn}", *limits)
-        taints = rng.choice([[], [], [("k", "NoSchedule")], [("k", "NoExecute")]])
-        w.put(NODES, node(f"n{rng.randrange(14)}", *taints))
-        make_ready(w, 0.5, rng)
+        if turn % 3 == 0:
+            taints = rng.choice([[], [], [], [("k", "NoSchedule")], [("k", "NoExecute")]])
+            w.put(NODES, node(f"n{rng.randrange(14)}", *taints))
+        for _ in range(4):
+            change_one_pod(w, rng)
+        w.now += timedelta(seconds=0.7)
         with monkeypatch.context() as patch:
-            patch.setitem(memory, "censuses", {})
+            others = {name: value for name, value in views.memory.items() if name != "censuses"}
+            patch.setattr(views, "memory", copy.deepcopy(others))
             patch.setattr(daemonset.Census, "_try_settle", lambda *_: False)
-            expected = w.plan("daemonset", "n/logs").writes
-        assert w.step("daemonset", "n/logs").writes == expected
+            expected = w.plan("daemonset", "n/logs")
+        plan = w.step("daemonset", "n/logs")
+        assert plan.writes == expected.writes
+        assert plan.requeue_after == pytest.approx(expected.requeue_after)
+
+
+def test_nodes_that_wait_in_a_rollout_are_not_examined() -> None:
+    w = world(40, "a", "50%")
+    settle(w)
+    change(w, "b", "50%")
+    w.settle()
+    stopping = [pod for pod in w.of(PODS) if "deletionTimestamp" in pod["metadata"]]
+    w.end(stopping[0])
+    w.step("daemonset", "n/logs")
+    assert len(stopping) == 20
+    assert len(w.views["daemonset"].memory["censuses"]["n/logs"].open) <= 2, "the empty node, and the next one"
 
 
 def test_a_new_node_is_the_only_one_that_is_examined() -> None:

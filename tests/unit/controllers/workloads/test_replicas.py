@@ -7,7 +7,7 @@ Every test runs for both, because they share their reconcile. Only the resource 
 import random
 from collections import Counter
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
 
@@ -18,7 +18,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS, REPLICA_SETS, REPLICATION_CONTROLLERS
 from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.plan import slow_start
-from knarr.controllers.workloads import _replicas, replicaset, replicationcontroller
+from knarr.controllers.workloads import _deletion_order, _replicas, replicaset, replicationcontroller
 
 from tests.unit.controllers.support import START, World, make_ready, settle
 
@@ -93,7 +93,7 @@ def test_pods_are_counted_without_a_look_at_each(case: Case) -> None:
     writes = w.plan(case.controller.name, "n/r").writes
     assert [write.verb for write in writes] == ["create", "patch"] and writes[1].body["status"]["readyReplicas"] == 2
     w.put(case.resource, w.of(case.resource)[0] | {"spec": case.body(1)["spec"]})
-    with pytest.raises(AttributeError, match="controlled_by"):
+    with pytest.raises(TypeError, match="is not an instance of 'Lens'"):
         w.plan(case.controller.name, "n/r")
 
 
@@ -186,6 +186,16 @@ def pod(name: str, **fields: Any) -> _replicas.Pod:
     return _replicas.Pod("n", name, name, 1, **(rest | given))
 
 
+def deletion_order(pods: list[_replicas.Pod], now: datetime = START + timedelta(seconds=21)) -> list[str]:
+    """The node n2 has two pods, and a pod named warming-up is not yet available."""
+
+    def rank(pod: _replicas.Pod) -> Any:
+        crowd = 2 if pod.node == "n2" else 1
+        return _deletion_order.deletion_rank(pod, crowd, now, is_available=pod.name != "warming-up"), pod.uid
+
+    return [pod.name for pod in sorted(pods, key=rank)]
+
+
 def test_the_cheapest_to_lose_go_first() -> None:
     """Each pod differs from the last, ordinary one in one respect; the order is getPodsToDelete's."""
     pods = [
@@ -199,7 +209,7 @@ def test_the_cheapest_to_lose_go_first() -> None:
         pod("restarted", restarts=3),
         pod("young", created="2026-01-01T00:00:05Z"),
     ]
-    order = [p.name for p in _replicas.sort_for_deletion(pods, Counter({"n1": 1, "n2": 2}))]
+    order = deletion_order(pods)
     expected = [
         "unassigned",
         "pending",
@@ -277,17 +287,16 @@ def test_a_pod_is_available_after_min_ready_seconds(case: Case) -> None:
 
 def test_restarts_of_sidecars_count_after_those_of_the_containers() -> None:
     pods = [pod("a"), pod("b", init_restarts=5), pod("c", restarts=1)]
-    assert [p.name for p in _replicas.sort_for_deletion(pods, Counter())] == ["c", "b", "a"]
+    assert deletion_order(pods) == ["c", "b", "a"]
 
 
 def test_pods_of_similar_age_go_in_the_order_of_their_uids() -> None:
     """Otherwise a zone whose pods were all replaced after an outage would lose them first, even months later."""
     pods = [pod(name, ready_since=f"2026-01-{day}T00:00:00Z") for name, day in (("a", "01"), ("b", "02"), ("c", "31"))]
-    assert [p.name for p in _replicas.sort_for_deletion(pods, Counter(), START + timedelta(days=31))] == ["c", "a", "b"]
+    assert deletion_order(pods, START + timedelta(days=31)) == ["c", "a", "b"]
 
 
 def test_a_pod_that_is_not_yet_available_goes_before_a_crowded_one() -> None:
     """A Deployment lowers the size by the number of unavailable pods, and relies on those being the ones to go."""
     pods = [pod("crowded", node="n2"), pod("warming-up", ready_since="2026-01-01T00:00:55Z")]
-    order = _replicas.sort_for_deletion(pods, Counter({"n1": 1, "n2": 2}), START + timedelta(minutes=1), min_ready=10)
-    assert [p.name for p in order] == ["warming-up", "crowded"]
+    assert deletion_order(pods) == ["warming-up", "crowded"]

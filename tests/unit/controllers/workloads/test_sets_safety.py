@@ -280,6 +280,7 @@ def test_overlooking_nodes_in_mid_update_is_noticed(limit: str, monkeypatch: pyt
         return step
 
     monkeypatch.setattr(rollout, name, faulty)
+    monkeypatch.setattr(daemonset.Census, "_try_settle", lambda *_: False)  # so that `pairs` has all nodes
     with pytest.raises(AssertionError, match=f"above {limit}"):
         for seed in SEEDS_FOR_FAULTS:
             daemon_history(seed)

@@ -4,7 +4,7 @@
 Source: kubernetes `pkg/controller/daemon/update.go`.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import NamedTuple
@@ -28,12 +28,29 @@ class RolloutStep:
 class SettledCounts(NamedTuple):
     """Totals for the settled nodes. A reconcile counts these nodes, but does not examine them (`census.py`).
 
-    Each of these nodes has one pod, which is either available or not ready.
+    `ready`, `available` and `updated` describe the first pod of a scheduled node, as in the status.
     """
 
-    nodes: int
-    available: int
-    updated: int
+    scheduled: int = 0  # The nodes that should run a pod.
+    misscheduled: int = 0  # The other nodes.
+    ready: int = 0
+    available: int = 0
+    updated: int = 0
+    serving: int = 0  # The nodes whose old pod is available, or else their new pod.
+    surging: int = 0  # The nodes with an old and a new pod.
+
+
+def counted_pods(pods: Iterable[Pod]) -> list[Pod]:
+    """The pods with bound ones first and then by age, oldest first. Skips those that have ended and are deleted."""
+    counted = (pod for pod in pods if not (pod.ended and pod.deleted))
+    return sorted(counted, key=lambda pod: (not pod.node, pod.created or "", pod.name))
+
+
+def replacements_max(found: DaemonSet, wanted_count: int) -> int:
+    """On how many nodes a rollout may replace pods at once: `maxSurge`, or else `maxUnavailable`."""
+    bounds = found.rolling or {}
+    surge = resolve_percentage(bounds.get("maxSurge"), wanted_count)
+    return surge or resolve_percentage(bounds.get("maxUnavailable"), wanted_count) or min(1, wanted_count)
 
 
 def allows_surge(found: DaemonSet) -> bool:
@@ -56,7 +73,7 @@ def has_current_template(found: DaemonSet, pod: Pod, digest: str) -> bool:
     )
 
 
-def _new_and_old_pod(found: DaemonSet, pods: list[Pod], digest: str) -> PodPair:
+def new_and_old_pod(found: DaemonSet, pods: list[Pod], digest: str) -> PodPair:
     alive = [pod for pod in pods if pod.deleted is None]
     new = [pod for pod in alive if has_current_template(found, pod, digest)]
     old = [pod for pod in alive if not has_current_template(found, pod, digest)]
@@ -78,20 +95,18 @@ def plan_rolling_update(
 
     on_nodes: the pods of each node. wanted: the nodes that should run a pod. Neither includes the settled nodes.
     """
-    bounds, wanted_count = found.rolling or {}, len(wanted) + settled.nodes
-    unavailable, surge = (
-        resolve_percentage(bounds.get(bound), wanted_count) for bound in ("maxUnavailable", "maxSurge")
-    )
+    wanted_count = len(wanted) + settled.scheduled
+    limit = replacements_max(found, wanted_count)
     nodes = sorted(wanted | on_nodes.keys(), key=lambda node: (refusals.get(node, 0), node))
-    pairs = {node: _new_and_old_pod(found, on_nodes.get(node, []), digest) for node in nodes}
+    pairs = {node: new_and_old_pod(found, on_nodes.get(node, []), digest) for node in nodes}
 
     def is_available(pod: Pod | None) -> bool:
         return pod is not None and pod.seconds_until_available(found, now) == 0.0
 
-    not_ready = settled.nodes - settled.available
-    if surge:
-        return _plan_with_surge(pairs, wanted, surge, is_available, not_ready)
-    return _plan_without_surge(pairs, (unavailable or min(1, wanted_count)) - not_ready, is_available)
+    if resolve_percentage((found.rolling or {}).get("maxSurge"), wanted_count):
+        return _plan_with_surge(pairs, wanted, limit - settled.surging, is_available, wanted_count - settled.serving)
+    not_serving = settled.scheduled + settled.misscheduled - settled.serving
+    return _plan_without_surge(pairs, limit - not_serving, is_available)
 
 
 def _plan_without_surge(
@@ -118,10 +133,10 @@ def _plan_with_surge(
     wanted: set[str],
     limit: int,
     is_available: Callable[[Pod | None], bool],
-    settled_not_ready: int,
+    serving_min: int,
 ) -> RolloutStep:
     """Create new pods next to old pods, on at most `limit` nodes at once. Delete an old pod when its replacement is
-    available. If a node should no longer run a pod, delete its pod when enough other pods are available."""
+    available. If a node should no longer run a pod, delete its pod when `serving_min` other nodes serve."""
     step = RolloutStep()
     candidates: list[str] = []
     leaving: list[Pod] = []
@@ -146,5 +161,5 @@ def _plan_with_surge(
         else:
             step.create.append(node)
     step.create += candidates[: max(0, limit - surging)]
-    step.delete += leaving[: max(0, serving - len(wanted) - settled_not_ready)]
+    step.delete += leaving[: max(0, serving - serving_min)]
     return step
