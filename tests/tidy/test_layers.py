@@ -26,6 +26,7 @@ LEVELS = {
     "knarr-raft": 1,
     "knarr-stream": 1,
     "knarr-dns": 1,
+    "knarr-standby": 1,
     "knarr-tls": 1,
     "knarr-store": 2,
     "knarr-pod": 2,

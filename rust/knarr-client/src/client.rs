@@ -6,6 +6,7 @@
 //! credentials, if it can get any.
 
 mod duplex;
+mod masters;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,6 +25,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::config::{Config, ServerAddress};
 use crate::credentials::Credentials;
 use crate::dial::{Body, DIALS_MAX, Dialer, Proxy};
+use crate::pair::{Moved, Route};
 use crate::pool::{Origin, Pool, PooledConnection, StreamSlot};
 use crate::tls::{ClientCertificate, build_tls_configs};
 use crate::{Error, Socket, metrics};
@@ -65,6 +67,8 @@ pub struct ApiResponse {
 pub struct Client {
     inner: Arc<Inner>,
     extra_headers: Option<Arc<HeaderMap>>,
+    /// Set for the clients of a [`crate::MasterPair`], which send each request with the client of one master.
+    route: Option<Arc<Route>>,
 }
 
 struct Inner {
@@ -110,6 +114,7 @@ impl Client {
         Ok(Self {
             inner: Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() }),
             extra_headers: None,
+            route: None,
         })
     }
 
@@ -171,7 +176,8 @@ impl Client {
         let Inner { credentials, headers, .. } = &*self.inner;
         let pool = Arc::new(pool);
         let (credentials, headers) = (credentials.clone(), headers.clone());
-        Self { inner: Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() }), extra_headers: None }
+        let inner = Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() });
+        Self { inner, extra_headers: None, route: None }
     }
 
     /// The warnings that servers have sent since the last call, for the user.
@@ -184,9 +190,9 @@ impl Client {
         self.inner.credentials.set_token(token)
     }
 
-    /// Subscribes to the number of connections opened so far.
+    /// Subscribes to the number of connections opened so far. For a pair, that is the number of its moves.
     pub(crate) fn watch_opened_connections(&self) -> watch::Receiver<u64> {
-        self.inner.pool.opened.subscribe()
+        self.route.as_ref().map_or_else(|| self.inner.pool.opened.subscribe(), |route| route.watch_moves())
     }
 
     /// Closes each connection as soon as it is idle. The client can still be used.
@@ -199,6 +205,10 @@ impl Client {
     pub fn request<'a>(&'a self, call: &'a ApiRequest) -> BoxFuture<'a, Result<ApiResponse, Error>> {
         Box::pin(async move {
             let late = |_| Error::timeout(&call.method, &call.path, call.timeout);
+            if let Some(route) = &self.route {
+                let routed = Box::pin(route.request(call, self.extra_headers.as_deref()));
+                return tokio::time::timeout(call.timeout, routed).await.map_err(late)?;
+            }
             tokio::time::timeout(call.timeout, self.request_with_retries(call)).await.map_err(late)?
         })
     }
@@ -238,6 +248,9 @@ impl Client {
     /// Sends a request, and returns the status and headers of the first response. Errors: there was no response.
     pub fn request_head<'a>(&'a self, call: &'a ApiRequest) -> BoxFuture<'a, Result<Response<()>, Error>> {
         let exchange = async move {
+            if let Some(route) = &self.route {
+                return route.current_client(self.extra_headers.as_deref()).await?.request_head(call).await;
+            }
             let (response, guard, server) = self.send(call).await?;
             self.record_leaving(response.headers(), server);
             let (head, body) = response.into_parts();
@@ -255,10 +268,14 @@ impl Client {
     pub fn stream<'a>(&'a self, call: &'a ApiRequest) -> BoxFuture<'a, Result<Result<Stream, ApiResponse>, Error>> {
         Box::pin(async move {
             let late = |_| Error::timeout(&call.method, &call.path, call.timeout);
+            if let Some(route) = &self.route {
+                let routed = Box::pin(route.stream(call, self.extra_headers.as_deref()));
+                return tokio::time::timeout(call.timeout, routed).await.map_err(late)?;
+            }
             let sent = tokio::time::timeout(call.timeout, self.send(call)).await.map_err(late)?;
             let (response, guard, _) = sent?;
             if response.status().as_u16() < 400 {
-                return Ok(Ok(Stream { body: response.into_body(), guard, what: call.path.clone() }));
+                return Ok(Ok(Stream { body: response.into_body(), guard, what: call.path.clone(), moved: None }));
             }
             let (code, retry_after) = (response.status().as_u16(), retry_after(&response));
             let body = response.into_body().collect().await;
@@ -271,6 +288,9 @@ impl Client {
     /// Opens a WebSocket to `path` with one of `protocols`, on a separate connection.
     pub fn open_websocket<'a>(&'a self, path: &'a str, protocols: &'a str) -> BoxFuture<'a, Result<Socket, Error>> {
         Box::pin(async move {
+            if let Some(route) = &self.route {
+                return route.current_client(None).await?.open_websocket(path, protocols).await;
+            }
             let header = self.inner.credentials.header().await?;
             let pool = &self.inner.pool;
             let mut failure = None;
@@ -369,7 +389,7 @@ impl Client {
         for (name, value) in self.extra_headers.iter().flat_map(|earlier| earlier.iter()) {
             headers.append(name, value.clone());
         }
-        Self { inner: Arc::clone(&self.inner), extra_headers: (!headers.is_empty()).then(|| Arc::new(headers)) }
+        Self { extra_headers: (!headers.is_empty()).then(|| Arc::new(headers)), ..self.clone() }
     }
 
     fn record_leaving(&self, headers: &HeaderMap, server: usize) {
@@ -421,13 +441,25 @@ pub struct Stream {
     #[allow(dead_code, reason = "the connection lives as long as the answer is read")]
     guard: ConnectionGuard,
     what: String,
+    moved: Option<Moved>,
 }
 
 impl Stream {
+    /// Makes the stream fail when the node leaves its master.
+    pub(crate) fn until_moved(self, moved: Moved) -> Self {
+        Self { moved: Some(moved), ..self }
+    }
+
     /// Reads the next chunk, or None at the end. Fails if the connection breaks or is idle for `SILENCE_MAX`.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
-            let frame = tokio::time::timeout(SILENCE_MAX, self.body.frame()).await;
+            let frame = tokio::select! {
+                biased;
+                () = Moved::wait_if_any(self.moved.as_ref()) => {
+                    return Err(Error::Broken(format!("GET {}: the node has left this master", self.what)));
+                }
+                frame = tokio::time::timeout(SILENCE_MAX, self.body.frame()) => frame,
+            };
             let silent =
                 |_| Error::Timeout(format!("GET {}: received nothing for {} s", self.what, SILENCE_MAX.as_secs()));
             match frame.map_err(silent)? {

@@ -13,6 +13,7 @@
 //!   plan.rs                many requests of a controller, in groups
 //!   follow.rs              keeps a view up to date with a list and a watch
 //!   feed/                  all watches of a node in one stream, which only knarr's masters offer
+//!   pair/                  a node's connections to two masters, and the forwarder
 //! ```
 //!
 //! Start reading at `client.rs`.
@@ -26,6 +27,7 @@ mod error;
 mod feed;
 mod follow;
 mod metrics;
+mod pair;
 mod plan;
 mod pool;
 mod socket;
@@ -39,5 +41,6 @@ pub use feed::{Feed, Subscription, Update};
 pub use follow::{FollowOptions, Observer};
 pub use knarr_feed::{Changes, Kind as TableKind, PATH as FEED_PATH};
 pub use metrics::write_metrics;
+pub use pair::{Connect, Lane, MasterPair, PairOptions};
 pub use plan::{Step, StepResult};
 pub use socket::Socket;

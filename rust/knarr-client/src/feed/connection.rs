@@ -129,11 +129,23 @@ impl Shared {
     async fn run_stream(self: &Arc<Self>, opened_at: &mut Option<Instant>) -> Result<(), Error> {
         let _ending = DropGuard::new((), |()| self.state.lock().end_stream());
         let client = self.client.lock().clone();
+        let (client, moved) = client.for_watch().await?;
+        let Some(moved) = moved else { return self.open_and_read(&client, opened_at).await };
+        let result = tokio::select! {
+            biased;
+            () = moved.wait() => Ok(()),
+            result = self.open_and_read(&client, opened_at) => result,
+        };
+        // The pair paces the next stream, so it needs no pause.
+        if result.is_err() && moved.follows_failure().await { Ok(()) } else { result }
+    }
+
+    async fn open_and_read(self: &Arc<Self>, client: &Client, opened_at: &mut Option<Instant>) -> Result<(), Error> {
         // Box the future that opens the stream, because it is many times larger than the one that reads it.
-        let mut duplex = Box::pin(self.open(&client)).await.map_err(explain_refusal)?;
+        let mut duplex = Box::pin(self.open(client)).await.map_err(explain_refusal)?;
         *opened_at = Some(Instant::now());
         self.state.lock().is_connected = true;
-        self.read(&client, &mut duplex).await
+        self.read(client, &mut duplex).await
     }
 
     async fn open(self: &Arc<Self>, client: &Client) -> Result<Duplex, Error> {
