@@ -219,9 +219,9 @@ test_kubelet() {
 test_login() {
     use_cluster
     install_packages node=nodejs npm=npm
-    directory=$PWD/.cache/programs/oidc-provider-9.16.1
+    directory=$PWD/.cache/programs/oidc-provider-9.18.0
     [ -d "$directory/node_modules/oidc-provider" ] ||
-        npm install --silent --ignore-scripts --prefix "$directory" oidc-provider@9.16.1
+        npm install --silent --ignore-scripts --prefix "$directory" oidc-provider@9.18.0
     cp tests/manual/login/provider.mjs "$directory"
     NODE=$(command -v node)
     KUBE_APISERVER=${KUBE_APISERVER:-$(program_path kube-apiserver)}
