@@ -16,6 +16,7 @@ SMALL = {
     "churn": "--nodes 2 --duration 0.5",
     "rollout": "--nodes 2 --count 1",
     "operator": "--nodes 2 --count 3",
+    "workloads": "--nodes 2 --count 6 --duration 1 --rate 10",
     "watch-storm": "--count 5 --duration 0.5",
     "list-storm": "--count 5 --duration 0.5",
 }

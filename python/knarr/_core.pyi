@@ -952,9 +952,9 @@ _LastError = tuple[float, int, bytes] | None
 @final
 class HollowNodes:
     """Hollow nodes, which run no containers. `$N` in any text stands for the node's number. labels: for Leases, in
-    JSON. watches: paths that each node watches in addition to its pods. listed: these begin without the existing
-    objects, once all nodes of an `add` are registered. pod_addresses: the first IPv4 address, and the one after the
-    last. own_pods: a run and its namespaces; only their pods start."""
+    JSON. watches: paths that each node watches in addition to its pods. pod_addresses: the first IPv4 address,
+    and the one after the last. own_pods: a run and its namespaces; only their pods start. agent: the masters' HOST:PORT
+    if they have a feed, the proxy's watches, the size of a group that shares connections, and whether nodes resume."""
 
     def __new__(
         cls,
@@ -969,11 +969,13 @@ class HollowNodes:
         pod_addresses: tuple[int, int],
         node_address_base: int,
         own_pods: tuple[str, Sequence[str]] | None = None,
-        listed: bool = False,
-        agent: bool = False,
+        agent: tuple[Sequence[str] | None, Sequence[str], int, bool] | None = None,
     ) -> HollowNodes: ...
-    def add(self, on: _On, node: str, first: int, count: int) -> Any:
-        """Register `count` nodes, starting with a number. node: the object, in JSON."""
+    def add(
+        self, on: _On, node: str, first: int, count: int, certified: Sequence[tuple[Transport, Transport | None]]
+    ) -> Any:
+        """Register `count` nodes, starting with a number. node: the object, in JSON. certified: the clients of the
+        first agents, and of their kube-proxies."""
 
     def renew(self, on: _On) -> Any:
         """Renew all Leases now."""
@@ -995,6 +997,13 @@ class HollowNodes:
     def changes(self) -> int: ...
     def take(self) -> list[_Told]:
         """The results of the Lease renewals since the last call."""
+
+    @property
+    def service_revisions(self) -> tuple[int, int]:
+        """The revisions of Services and of EndpointSlices that 99 % of the running agents have reached."""
+
+    def placement(self) -> tuple[list[tuple[str, int]], int]:
+        """How many agents have all their subscriptions open at each HOST:PORT, and how many lack a standby."""
 
     def unanswered(self) -> list[float]:
         """How many seconds each of the Lease renewals in progress has taken so far."""
@@ -1111,6 +1120,22 @@ class Journal:
     def after(self, position: int, most: int) -> list[tuple[int, str, float, bytes | None]]:
         """The versions after a position, oldest first: position, NAMESPACE/NAME, seconds since it was seen, and the
         JSON, or None for a deletion. Positions start at 1."""
+
+    def cancel(self) -> None: ...
+
+@final
+class ChangeTimes:
+    """Records when the objects of a collection change."""
+
+    def __new__(cls, transport: Transport, path: str) -> ChangeTimes: ...
+    @property
+    def revision(self) -> int | None:
+        """None until the first list is complete."""
+
+    @property
+    def last_error(self) -> _LastError: ...
+    def take(self) -> list[tuple[int, float]]:
+        """The revision and the age in seconds of each change since the last call."""
 
     def cancel(self) -> None: ...
 

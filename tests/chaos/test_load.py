@@ -22,7 +22,7 @@ def test_failover_shows_the_gap(tmp_path: Path) -> None:
         assert made.ok("get", "namespaces", "-l", "knarr.dev/load", "-o", "name") == ""
 
 
-def test_nodes_of_the_agents_profile_hold_its_watches_and_get_pod_ranges(tmp_path: Path) -> None:
+def test_nodes_of_the_agents_profile_have_certificates_and_get_pod_ranges(tmp_path: Path) -> None:
     scenario = tmp_path / "ranges.py"
     scenario.write_text(
         "async def steps(load):\n"
@@ -32,5 +32,6 @@ def test_nodes_of_the_agents_profile_hold_its_watches_and_get_pod_ranges(tmp_pat
         command = (KNARR, "load", scenario, "--kubeconfig", made.kubeconfig, "--nodes", "2", "--profile", "agent")
         done = run(*command, "-o", "json")
         assert done.out and not done.err.count("AssertionError"), done.err
-        assert json.loads(done.out)["watching"] == 20
-        assert "fixed number of watches" in run(*command, "--watches", "3").err
+        result = json.loads(done.out)
+        assert (result["has_feed"], result["uncertified_nodes"]) == (True, 0)
+        assert "decide on its watches" in run(*command, "--watches", "3").err

@@ -9,10 +9,14 @@ from typing import Any, Final, NamedTuple
 
 from knarr import _core
 from knarr.cluster.refusal import Refusal
+from knarr.load.agents import AGENT_CONNECTIONS
 from knarr.load.node_process import NodeProcess
 
 _RESERVED_FILES: Final = 128  # files that a run has open besides its connections
 _STREAMS_PER_CONNECTION: Final = 100  # requests and watches per connection
+# The streams that an agent needs on a shared connection: with a feed, and with plain watches and a dozen pods.
+_FEED_STREAMS: Final = 5
+_KUBELET_STREAMS: Final = 48
 _FILE_LIMIT_SHARE: Final = 0.75  # leaves room for other files, and for a node's second connection during failover
 PORT_RANGE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
 # Use less than half of the port range, because Linux assigns even source ports first. Once all even ports are in use
@@ -25,8 +29,9 @@ _CPU_SATURATION: Final = 0.95  # the share of all cores' time above which the ma
 class ConnectionBudget(NamedTuple):
     nodes: int
     per_node: int  # the number of connections that one node uses; they form a set
-    sets: int  # Each node has a set. If there are fewer sets than nodes, the sets are assigned round-robin.
+    sets: int  # Each node has a set. If there are fewer sets than nodes, they are shared, by default round-robin.
     processes: int
+    group_size: int = 0  # If not 0, the first nodes keep their sets, and the others share in groups of this size.
 
     @property
     def connections(self) -> int:
@@ -35,7 +40,18 @@ class ConnectionBudget(NamedTuple):
     @property
     def sharing_nodes(self) -> int:
         """The number of nodes that share their connections with another node."""
-        return min(self.nodes, 2 * max(0, self.nodes - self.sets))
+        excess = max(0, self.nodes - self.sets)
+        size = self.group_size or 2
+        return min(self.nodes, -(-excess * size // (size - 1)))
+
+
+def agent_budget(nodes: int, has_feed: bool, others: int, servers: int, server_files: int | None) -> ConnectionBudget:
+    """Like `connection_budget`, for nodes of the profile `agent`."""
+    streams = _FEED_STREAMS if has_feed else _KUBELET_STREAMS
+    budget = connection_budget(
+        nodes, streams, others, per_node=AGENT_CONNECTIONS, servers=servers, server_files=server_files
+    )
+    return budget._replace(group_size=_STREAMS_PER_CONNECTION // (streams + 1))
 
 
 def connection_budget(

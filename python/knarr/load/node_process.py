@@ -5,6 +5,7 @@ never waits for the child. The child exits when its standard input closes, which
 """
 
 import asyncio
+import itertools
 import pickle
 import sys
 import time
@@ -25,6 +26,7 @@ Sample = tuple[int, bool, float, float, int, tuple[int, bytes] | None]
 """A request, as `_core.HollowNodes.take` returns it."""
 
 _REPORT_SECONDS: Final = 0.2
+_REPORTS_PER_PLACEMENT: Final = 3  # because counting it takes two locks of each node
 _LENGTH_BYTES: Final = 4
 _FAIL: Final = "fail"
 _RECOVER: Final = "recover"
@@ -54,6 +56,8 @@ class _Report:
     at: float = field(default_factory=time.monotonic)
     registered: int = 0
     watching: int = 0
+    service_revisions: tuple[int, int] = (0, 0)
+    placement: tuple[list[tuple[str, int]], int] = ([], 0)
     samples: list[Sample] = field(default_factory=list)
     unanswered: list[float] = field(default_factory=list)
     last_error: tuple[float, int, bytes] | None = None
@@ -138,6 +142,13 @@ class NodeProcess:
         return self._report.watching
 
     @property
+    def service_revisions(self) -> tuple[int, int]:
+        return self._report.service_revisions
+
+    def placement(self) -> tuple[list[tuple[str, int]], int]:
+        return self._report.placement
+
+    @property
     def cpu_seconds(self) -> float:
         return self._report.cpu_seconds
 
@@ -186,12 +197,16 @@ class NodeProcess:
 
 async def _send_reports(nodes: HollowNodes, adding: asyncio.Task[list[str]], output: asyncio.WriteTransport) -> None:
     running, stalls = nodes.running, _core.StallMeter()
-    while True:
+    for number in itertools.count():
         await asyncio.sleep(_REPORT_SECONDS)
+        if number % _REPORTS_PER_PLACEMENT == 0:
+            placement = running.placement()
         error = adding.exception() if adding.done() else None
         report = _Report(
             registered=running.registered,
             watching=running.watching,
+            service_revisions=running.service_revisions,
+            placement=placement,
             samples=running.take(),
             unanswered=running.unanswered(),
             last_error=running.last_error,

@@ -17,6 +17,7 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
+from knarr.load.agents import AgentOptions, host_and_port, with_agent_status
 from knarr.load.devices import Devices, publish_devices
 from knarr.sdk.kinds import Kinds
 from knarr.sdk.objects import InputError
@@ -38,26 +39,6 @@ _KUBELET_WATCHES: Final = (
 )
 """Watches in addition to the one for a node's pods. Only those for single ConfigMaps are missing: a kubelet opens one
 for each ConfigMap that a pod names."""
-
-AGENT_CONNECTIONS: Final = 2
-"""The number of connections in knarr.agent.connections."""
-
-AGENT_WATCHES: Final = (
-    f"/api/v1/nodes?{_OWN_NAME_SELECTOR}",
-    "/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3Dknarr-images",
-    "/api/v1/namespaces/kube-system/secrets?fieldSelector=metadata.name%3Dknarr-keys",
-    "/api/v1/services",
-    "/apis/discovery.k8s.io/v1/endpointslices",
-    "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io/service-name%3Dkubernetes",
-    "/api/v1/nodes?changedFields=spec.podCIDR,spec.podCIDRs,status.addresses,metadata.annotations.knarrPodLink",
-    "/api/v1/namespaces",
-    "/apis/networking.k8s.io/v1/networkpolicies",
-)
-"""The watches of knarr's agent besides its pods, if there is no NetworkPolicy and its pods use no ConfigMap or
-Secret."""
-
-_AGENT: Final = {"status": {"nodeInfo": {"containerRuntimeVersion": "hollow:agent"}}}
-"""This runtime name gets the Node a pod range. It has no address, so real nodes get no route to it."""
 
 _PLATFORM: Final = {
     f"{domain}kubernetes.io/{key}": value
@@ -92,7 +73,7 @@ def node_prefix(run: str) -> str:
 
 
 class HollowNodes:
-    """A set of simulated nodes. They connect to the same server as `client`, and as the same user."""
+    """A set of simulated nodes. They connect to the server of `client`, and unless they are agents, as its user."""
 
     def __init__(
         self,
@@ -104,9 +85,9 @@ class HollowNodes:
         # announce.
         renewal: float | None = None,
         watches: int = 1,  # per node, including the watch of its pods
-        connections: int = 8,  # in total; nodes share them
+        connections: int = 8,  # so many nodes have connections of their own; further nodes share
         labels: Mapping[str, str] | None = None,  # for all objects that the nodes create
-        agent: bool = False,  # use the watches and connections of knarr's agent, and get pod ranges
+        agent: AgentOptions | None = None,  # do all that an agent does; `watches` has no effect then
         addresses: Addresses = _TEST_ADDRESSES,
         own_pods: tuple[str, Sequence[str]] | None = None,  # (run, namespaces): start only this load test's pods
     ) -> None:
@@ -124,18 +105,20 @@ class HollowNodes:
         self._core: _core.HollowNodes | None = None
 
     async def start(self) -> None:
-        if self._agent:
-            paths = [path.format(name=f"{self.prefix}$N") for path in AGENT_WATCHES]
+        name, agent = f"{self.prefix}$N", None
+        if self._agent is not None:
+            paths, proxy_paths = self._agent.watches(name)
+            masters = [*map(host_and_port, self._client.connection.servers)] if self._agent.has_feed else None
+            agent = masters, proxy_paths, self._agent.group_size, self._agent.is_resuming
         else:
             paths = [path async for path in self._watch_paths()] if self._watches > 1 else []
         self._core = _core.HollowNodes(
             self._client.transport,
-            name=f"{self.prefix}$N",
+            name=name,
             labels=json.dumps(self._labels),
             watches=paths,
-            connections=self._connections // AGENT_CONNECTIONS if self._agent else self._connections,
-            agent=self._agent,
-            listed=self._agent,
+            connections=self._connections,
+            agent=agent,
             pod_addresses=self._addresses.pods,
             node_address_base=self._addresses.node_base,
             own_pods=self._own_pods,
@@ -185,10 +168,12 @@ class HollowNodes:
         self.count += count
         names = [f"{self.prefix}{number}" for number in range(first, first + count)]
         await publish_devices(self._client, names, devices or {}, self._labels)
-        default = merged(_default_node(f"{self.prefix}$N", self._labels), _AGENT if self._agent else {})
-        template = merged(default, node or {})
+        default = _default_node(f"{self.prefix}$N", self._labels)
+        template = merged(with_agent_status(default) if self._agent else default, node or {})
         template["status"].setdefault("allocatable", template["status"]["capacity"])
-        await self._client.wire.do(self.running.add, json.dumps(template), first, count)
+        is_first_add = not self.running.registered
+        certified = self._agent.transports(self._client.connection) if self._agent and is_first_add else []
+        await self._client.wire.do(self.running.add, json.dumps(template), first, count, certified)
         return names
 
     async def advance(self, seconds: float) -> None:

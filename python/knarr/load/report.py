@@ -18,7 +18,7 @@ INCONCLUSIVE: Final = "inconclusive"
 STEP_HEAD: Final = ("STEP", "DONE", "BEGAN AT", "TOOK", "ASKED RATE", "REACHED RATE")
 HARNESS: Final = "this harness"
 _AGENT: Final = "agent"
-_TOTAL: Final = "control plane"
+TOTAL: Final = "control plane"
 #: If the harness used less than this share of the CPU time, the report blames a busy machine on other programs.
 _HARNESS_SHARE_MIN: Final = 0.2
 _SERVER_ROWS_MAX: Final = 8  # rows of the server's metrics in the text
@@ -166,6 +166,12 @@ def notes(result: Result) -> list[str]:
         lines.append(
             f"{sharing} nodes shared connections: the limits of open files and ports allow {result['connections']}"
         )
+    if result.get("uncertified_nodes"):
+        lines.append(
+            f"the cluster signed no certificate for {result['uncertified_nodes']} nodes, so they were impersonated"
+        )
+    if result.get("has_feed") is False:
+        lines.append("the server has no feed, so the nodes had the watches of a kubelet and a kube-proxy")
     if harness["tired"]:
         advice = "the latencies include delays of the harness; try a lower --rate"
         if harness["share"] < _HARNESS_SHARE_MIN:
@@ -209,10 +215,10 @@ def comparison_tables(one: Result, other: Result) -> list[list[Sequence[str]]]:
         times = [format_latency(row[key]) if row else "-" for key in ("p50_ms", "p99_ms") for row in both]
         ratio = _ratio(*(row["p99_ms"] if row else None for row in both))
         latencies.append((what, *times, ratio, *(format_slo_status(row) if row else "-" for row in both)))
-    sides = [_usage_by_role(result) for result in (one, other)]
+    sides = [usage_by_role(result) for result in (one, other)]
     usage: list[Sequence[str]] = [("PROCESS", "CPU A", "CPU B", "B/A", "MEMORY A", "MEMORY B", "B/A")]
     for process in sorted(
-        dict.fromkeys([*sides[0], *sides[1]]), key=lambda role: (role == HARNESS, role == _AGENT, role == _TOTAL)
+        dict.fromkeys([*sides[0], *sides[1]]), key=lambda role: (role == HARNESS, role == _AGENT, role == TOTAL)
     ):
         cpu, memory = zip(*(side.get(process, (None, None)) for side in sides), strict=True)
         cpu_cells = ["-" if each is None else f"{each:.1f} s" for each in cpu]
@@ -221,7 +227,7 @@ def comparison_tables(one: Result, other: Result) -> list[list[Sequence[str]]]:
     return [latencies, usage] if len(usage) > 1 else [latencies]
 
 
-def _usage_by_role(result: Result) -> dict[str, tuple[float, float]]:
+def usage_by_role(result: Result) -> dict[str, tuple[float, float]]:
     """CPU seconds and peak MiB for each role, and for the whole control plane.
 
     The memory of a role's processes is added up only where they ran at the same time.
@@ -237,7 +243,7 @@ def _usage_by_role(result: Result) -> dict[str, tuple[float, float]]:
         memory = max([*together.values(), *(row["memory_mib"] for row in rows)])
         usage[role] = sum(row["cpu_seconds"] for row in rows), memory
     if servers := [each for role, each in usage.items() if role not in (HARNESS, _AGENT)]:
-        usage[_TOTAL] = sum(cpu for cpu, _ in servers), sum(memory for _, memory in servers)
+        usage[TOTAL] = sum(cpu for cpu, _ in servers), sum(memory for _, memory in servers)
     return usage
 
 

@@ -6,12 +6,14 @@ import json
 import signal
 import time
 import traceback
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
-from typing import Any, Final
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
+from typing import Any, Final, NamedTuple
 from uuid import uuid4
 
-from knarr.client.errors import ApiError, ConnectionFailed, NotFound
+from knarr import _core
+from knarr.client.errors import AlreadyExists, ApiError, ConnectionFailed, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.client.pages import list_objects
@@ -25,15 +27,18 @@ from knarr.kits.objects import is_terminating, name_of
 from knarr.kits.polling import Polls
 from knarr.kits.text.timestamps import format_time
 from knarr.load import placement, run_lease, server_metrics
-from knarr.load.fleet import Fleet
-from knarr.load.host import ConnectionBudget, CpuUsage, connection_budget
+from knarr.load.agents import AgentOptions, has_feed
+from knarr.load.certificates import Issuer, SigningRequests
+from knarr.load.fleet import Agent, Fleet
+from knarr.load.host import ConnectionBudget, CpuUsage, agent_budget, connection_budget
 from knarr.load.masters import with_all_masters
-from knarr.load.nodes import AGENT_CONNECTIONS, Addresses, node_prefix
+from knarr.load.nodes import Addresses, node_prefix
 from knarr.load.progress import Progress, Reporter
 from knarr.load.remove import Removal
 from knarr.load.report import INTERRUPTED, Result
 from knarr.load.scenario import Churn, Create, List, Scenario, Watch
 from knarr.load.script import Load
+from knarr.load.service_age import ServiceAge
 from knarr.load.steps import StepRunner, WaitTimeout
 from knarr.load.survey import Survey, survey_cluster
 from knarr.load.verdict import judge
@@ -69,25 +74,55 @@ async def run(
         version = await _fetch_version(client)
         await _check_kinds(client, scenario)
         survey = await _check_cluster(client, scenario, beside_workloads, say_if_possible)
-        masters = await with_all_masters(client, connection) if scenario.nodes else connection
-        if masters is not connection:
-            say_if_possible(f"the nodes use {len(masters.servers)} masters")
-        budget = await _allot_connections(client, scenario, len(masters.servers))
-        async with HttpClient(masters, user_agent="knarr-load") as node_client:
-            one_run = _Run(scenario, survey, client, node_client, budget, say_if_possible)
+        async with _new_run(scenario, survey, client, say_if_possible) as one_run:
             await one_run.execute(lambda result: show(result | {"version": version}))
 
 
-async def _allot_connections(client: HttpClient, scenario: Scenario, servers: int) -> ConnectionBudget:
+class KeptRun(NamedTuple):
+    """A run whose objects may exist already, and are never removed. It is for benchmarks, which own their cluster."""
+
+    id: str
+    issue: Issuer  # replaces the signing requests
+    is_resuming: bool = False  # see AgentOptions
+
+
+@asynccontextmanager
+async def kept_run(
+    scenario: Scenario, connection: Connection, say: Reporter, kept: KeptRun
+) -> AsyncIterator[tuple[StepRunner, Fleet]]:
+    """Start the scenario's nodes. The caller runs the steps, and judges their samples. Raises Refusal, ApiError."""
+    async with (
+        HttpClient(connection, user_agent="knarr-load") as client,
+        _new_run(scenario, Survey(), client, say, kept) as one_run,
+        one_run.started() as parts,
+    ):
+        yield parts
+
+
+@asynccontextmanager
+async def _new_run(
+    scenario: Scenario, survey: Survey, client: HttpClient, say: Reporter, kept: KeptRun | None = None
+) -> AsyncIterator[_Run]:
+    masters = await with_all_masters(client, client.connection) if scenario.nodes else client.connection
+    if masters is not client.connection:
+        say(f"the nodes use {len(masters.servers)} masters")
+    async with HttpClient(masters, user_agent="knarr-load") as node_client:
+        agent = None
+        if scenario.nodes and scenario.profile == "agent":
+            agent = AgentOptions(await has_feed(node_client), is_resuming=kept is not None and kept.is_resuming)
+        budget = await _allot_connections(client, scenario, len(masters.servers), agent)
+        yield _Run(scenario, survey, client, node_client, budget, say, agent, kept)
+
+
+async def _allot_connections(
+    client: HttpClient, scenario: Scenario, servers: int, agent: AgentOptions | None
+) -> ConnectionBudget:
     metrics = await server_metrics.scrape(client) if scenario.nodes else None
-    return connection_budget(
-        scenario.nodes,
-        scenario.watches,
-        others=sum(step.count for step in scenario.all_steps() if isinstance(step, Watch)),
-        per_node=AGENT_CONNECTIONS if scenario.profile == "agent" else 1,
-        servers=servers,
-        server_files=metrics.files_max if metrics is not None else None,
-    )
+    files = metrics.files_max if metrics is not None else None
+    others = sum(step.count for step in scenario.all_steps() if isinstance(step, Watch))
+    if agent is not None:
+        return agent_budget(scenario.nodes, agent.has_feed, others, servers, files)
+    return connection_budget(scenario.nodes, scenario.watches, others, servers=servers, server_files=files)
 
 
 async def _fetch_version(client: HttpClient) -> str:
@@ -151,6 +186,10 @@ def _handling_signals(handler: Callable[[], None]) -> Iterator[None]:
             loop.remove_signal_handler(number)
 
 
+def _has_progressed(pods: _core.Track, listed_before: int) -> bool:
+    return pods.revision is not None or pods.there > listed_before
+
+
 class _Run:
     def __init__(
         self,
@@ -160,12 +199,16 @@ class _Run:
         node_client: HttpClient,
         budget: ConnectionBudget,
         say: Reporter,
+        agent: AgentOptions | None,
+        kept: KeptRun | None,
     ) -> None:
+        self._agent = agent
+        self._kept = kept
         self._scenario = scenario
         self._survey = survey
         self._client = client
         self._say = say
-        self._id = uuid4().hex[:8]
+        self._id = kept.id if kept else uuid4().hex[:8]
         given = scenario.namespace if isinstance(scenario.namespace, dict) else {"name": scenario.namespace}
         base = given.get("name") or f"load-{self._id}"
         several = scenario.namespaces > 1
@@ -185,7 +228,6 @@ class _Run:
                 renewal=scenario.renewal,
                 watches=scenario.watches,
                 labels=self._labels,
-                agent=scenario.profile == "agent",
                 own_pods=(self._id, self._namespaces),
             )
         self._steps = StepRunner(client, scenario, self._id, self._namespaces, self._nodes, say)
@@ -213,6 +255,24 @@ class _Run:
             raise Refusal("interrupted", "all objects of this run are removed")
         if failure is not None and not isinstance(failure, WaitTimeout):
             raise failure
+
+    @asynccontextmanager
+    async def started(self) -> AsyncIterator[tuple[StepRunner, Fleet]]:
+        """Prepare the run, and collect its measurements until the block ends."""
+        assert self._nodes is not None
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                background = [
+                    tasks.create_task(each) for each in (self._steps.collect_periodically(), self._report_progress())
+                ]
+                await self._prepare()
+                yield self._steps, self._nodes
+                for task in background:
+                    task.cancel()
+        finally:
+            self._steps.stop()
+            self._steps.observer.close()
+            await self._nodes.stop()
 
     def _interrupt(self) -> None:
         self._say("stopping: removing all objects of this run")
@@ -272,6 +332,7 @@ class _Run:
             "connections_per_node": self._budget.per_node,
             "sharing_nodes": self._budget.sharing_nodes,
             "watching": nodes.watching,
+            **({"has_feed": self._agent.has_feed, "uncertified_nodes": nodes.uncertified} if self._agent else {}),
         }
 
     def _result(self, stopped: str) -> Result:
@@ -363,10 +424,12 @@ class _Run:
         self._has_policy = places_all and await placement.create_policy(self._client, self._id)
         for name in self._namespaces:
             meta = self._metadata | {"name": name}
-            await self._client.create(NAMESPACES, {"apiVersion": "v1", "kind": "Namespace", "metadata": meta})
+            with suppress(*([AlreadyExists] if self._kept else [])):
+                await self._client.create(NAMESPACES, {"apiVersion": "v1", "kind": "Namespace", "metadata": meta})
         if self._nodes is not None:
-            await placement.create_claim_guard(self._client, self._id)
-            self._steps.foreign_pods = placement.ForeignPods(self._client, self._id, self._namespaces)
+            if self._kept is None:
+                await placement.create_claim_guard(self._client, self._id)
+                self._steps.foreign_pods = placement.ForeignPods(self._client, self._id, self._namespaces)
             # Without the policy, an operator's pods lack the toleration. In that case, omit the taint if the cluster is
             # empty, because there are no other pods to keep off the nodes.
             is_untainted = places_all and not self._has_policy and self._survey.is_empty
@@ -375,7 +438,13 @@ class _Run:
         if self._has_policy:
             await placement.wait_for_policy(self._client, self._namespaces[-1])
         await self._warn_of_ignored_fields()
-        await self._wait_until("list the pods", 1, lambda: self._steps.observer.pods.revision is not None)
+        pods = self._steps.observer.pods
+        while pods.revision is None:  # A long list counts as progress.
+            await self._wait_until("list the pods", 1, partial(_has_progressed, pods, pods.there))
+        if self._nodes is not None and self._agent is not None:
+            self._steps.service_age = ages = ServiceAge(self._client, self._nodes, self._steps.recorder)
+            self._steps.board.error_sources += ages.watches
+            await self._wait_until("list the Services", 1, lambda: ages.is_watching)
 
     async def _warn_of_ignored_fields(self) -> None:
         """Warn about unknown fields in templates. A server drops them, so the run would test something else."""
@@ -402,20 +471,29 @@ class _Run:
                 message = f"namespace {name} got no ServiceAccount 'default'"
                 raise Refusal(message, "check that the cluster's controllers are running")
 
+    async def _certify(self, nodes: Fleet) -> Agent:
+        if self._agent is None:
+            return lambda _: None
+        issue = self._kept.issue if self._kept else SigningRequests(self._client, self._id, self._steps.board).issue
+        return await nodes.agent_options(self._agent, issue)
+
     async def _add_nodes(self, nodes: Fleet, is_tainted: bool) -> None:
         count, watches = self._scenario.nodes, self._scenario.watches
         taints = [{"key": LABEL, "value": self._id, "effect": "NoSchedule"}] if is_tainted else []
         spec = {"spec": {"taints": [*taints, *((self._scenario.node.get("spec") or {}).get("taints") or [])]}}
         self._steps.board.error_sources.append(nodes)
         node = merged(merged(_NODE, self._scenario.node), spec)
-        adding = asyncio.create_task(nodes.add_all(node, self._scenario.node_devices))
+        adding = asyncio.create_task(nodes.add_all(node, self._scenario.node_devices, await self._certify(nodes)))
         track = self._steps.observer.nodes
         try:
             await self._wait_until("register nodes", count, lambda: nodes.registered, adding)
             await adding
             track.want([(f"/{nodes.prefix}{number}", 0) for number in range(1, count + 1)])
             await self._wait_until("wait until the nodes are Ready", count, lambda: count - track.missing("ready"))
-            await self._wait_until("open the nodes' watches", count * watches, lambda: nodes.watching)
+            if self._agent is None:
+                await self._wait_until("open the nodes' watches", count * watches, lambda: nodes.watching)
+            else:
+                await self._wait_until("load the nodes' Services", count, lambda: nodes.nodes_by_server.total())
         finally:
             adding.cancel()
 

@@ -25,13 +25,13 @@ from knarr.files.own_files import FileError, LocatedFields
 from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
 from knarr.load.devices import DEVICES_SHAPE, Devices, is_devices
-from knarr.load.nodes import AGENT_WATCHES
 from knarr.load.readiness import is_condition
 from knarr.load.reading import parse_documents
 from knarr.sdk.wait import Condition
 from knarr.values import duration_seconds
 
 SHIPPED: Final = Path(__file__).with_name("scenarios")
+_NODES: Final = 10
 _MANUAL: Final = "docs/reference/load-scenarios.md lists steps and fields"
 
 
@@ -76,6 +76,24 @@ class Churn:
     rate: float
     duration: float
     lifetime: float = 5.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Fill:
+    """Create typical workloads with `count` pods for each node, `rate` pods a second, and wait for the pods."""
+
+    word: ClassVar = "fill"
+    count: int
+    rate: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Change:
+    """Change the workloads of `Fill` for `duration` seconds, so that `rate` pods start each second."""
+
+    word: ClassVar = "change"
+    rate: float
+    duration: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -140,7 +158,7 @@ class Together:
     steps: tuple[Step, ...]
 
 
-SingleStep = Create | Scale | Rollout | Delete | Churn | List | Watch | Wait | Kill | Fail | Pause
+SingleStep = Create | Scale | Rollout | Delete | Churn | Fill | Change | List | Watch | Wait | Kill | Fail | Pause
 Step = SingleStep | Together
 _STEPS: Final[dict[str, type[SingleStep]]] = {step.word: step for step in get_args(SingleStep)}
 
@@ -151,13 +169,13 @@ class Scenario:
     reader: StepParser
     steps: tuple[Step, ...] = ()
     script: Callable[[Any], Awaitable[None]] | None = None  # the steps of a Python scenario
-    nodes: int = 10  # the number of hollow nodes; 0: use the cluster's own
+    nodes: int = _NODES  # the number of hollow nodes; 0: use the cluster's own
     pod_start: float = 0.5  # seconds that a hollow node takes to start a pod
     # Seconds between two renewals of a Lease. None means 10. With the profile `agent`, None means the interval that the
     # masters announce.
     renewal: float | None = None
     watches: int = 18  # per node
-    profile: str = "kubelet"  # which watches the nodes open: those of a `kubelet`, or of knarr's `agent`
+    profile: str = "kubelet"  # `kubelet`: the nodes hold a kubelet's watches; `agent`: they do all that an agent does
     node: Object = dataclasses.field(default_factory=dict)  # changes to the default Node
     namespace: str | Object = ""  # a namespace's name, or its metadata
     namespaces: int = 1
@@ -241,12 +259,14 @@ def _parse_header(
 ) -> tuple[dict[str, Any], StepParser]:
     """Return the scenario's top-level fields, and a step parser that uses the scenario's defaults."""
     own = {field.name for field in dataclasses.fields(Scenario)} - {"name", "reader", "script"}
-    found = _validate_fields(fields, {*own, *_DEFAULTS, "about"}, name)
+    found = _validate_fields(fields, {*own, *_DEFAULTS, "about", "nodes_per_namespace"}, name)
     found |= _validate_fields(dict(given), given, "the command line")
-    if found.get("profile") == "agent":
-        if "watches" in found:
-            raise Refusal("the profile agent has a fixed number of watches", "omit 'watches' and --watches")
-        found["watches"] = len(AGENT_WATCHES) + 1
+    if found.get("profile") == "agent" and "watches" in found:
+        raise Refusal("with the profile agent, a node's pods decide on its watches", "omit 'watches' and --watches")
+    if "nodes_per_namespace" in found:
+        if "namespaces" in found:
+            raise Refusal(f"{name} has both 'namespaces' and 'nodes_per_namespace'", "omit one of them")
+        found["namespaces"] = max(1, found.get("nodes", _NODES) // found["nodes_per_namespace"])
     if found.get("node_devices") and found.get("nodes") == 0:
         raise Refusal("only hollow nodes can get 'node_devices'", "omit 'node_devices', or use at least one node")
     reader = StepParser({**_DEFAULTS, **{key: found[key] for key in _DEFAULTS if key in found}})
@@ -273,6 +293,7 @@ class StepParser:
     def __init__(self, defaults: dict[str, Any]) -> None:
         self._defaults = defaults
         self._kinds: dict[str, str] = {}  # the kind of each template, by its name
+        self._is_filled = False
         self.used: set[str] = set()
 
     def step(self, given: Any, where: str) -> Step:
@@ -315,6 +336,12 @@ class StepParser:
                     f"{where}: an earlier step already creates {name!r}", "give each template a different name"
                 )
             self._kinds[name] = step.object["kind"]
+        elif isinstance(step, Fill):
+            if self._is_filled:
+                raise Refusal(f"{where}: an earlier step already fills the cluster", "remove one of them")
+            self._is_filled = True
+        elif isinstance(step, Change) and not self._is_filled:
+            raise Refusal(f"{where}: no earlier step creates the workloads", "add the step 'fill' before it")
         elif isinstance(step, Scale | Rollout | Delete | Wait):
             if step.of not in self._kinds:
                 hint = f"'of' is the metadata.name of a template: {', '.join(self._kinds) or 'create one first'}"
@@ -403,6 +430,7 @@ _FIELDS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     "steps": ("a list", lambda value: isinstance(value, list)),
     "nodes": _integer_at_least(0),
     "namespaces": _integer_at_least(1),
+    "nodes_per_namespace": _integer_at_least(1),
     "namespace": (
         "a name in lower case, of at most 42 characters, or metadata with name, labels, annotations",
         lambda value: _is_name(value) or _is_metadata(value),

@@ -9,12 +9,15 @@ import time
 from array import array
 from bisect import bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 _MUTATING: Final = 1.0  # In seconds at the 99th percentile, like all limits here.
 _READS: Final = {"resource": 1.0, "namespace": 5.0, "cluster": 30.0}
 _POD_START_SECONDS: Final = 5.0
+# Kubernetes has no limit for the age of Services. This one grows with the cluster, as each change goes to all nodes.
+_SERVICE_AGE_SECONDS: Final = 5.0
+_SERVICE_AGE_NODES: Final = 10_000
 _MUTATIONS: Final = ("create", "update", "patch", "delete")
 FAILED: Final = math.inf
 
@@ -22,7 +25,7 @@ FAILED: Final = math.inf
 class CallKind(NamedTuple):
     """A kind of request, by which latencies are grouped."""
 
-    # create, update, patch, delete, get, list, watch, start (a pod, until it is Ready), or the condition of a wait
+    # create, update, patch, delete, get, list, watch, start (a pod, until it is Ready), `age of`, or a wait's condition
     verb: str
     resource: str  # for a wait, the name of the template
     scope: str = "resource"  # one object (resource), a namespace, or the cluster
@@ -35,10 +38,13 @@ class CallKind(NamedTuple):
 
 
 POD_START: Final = CallKind("start", "pods")
+SERVICE_AGE: Final = CallKind("age of", "services")
 
 
-def latency_limit(call: CallKind) -> float | None:
-    """The limit in seconds for the 99th percentile, or None if Kubernetes defines no limit."""
+def latency_limit(call: CallKind, nodes: int = 0) -> float | None:
+    """The limit in seconds for the 99th percentile in a cluster with so many nodes, or None if there is no limit."""
+    if call == SERVICE_AGE:
+        return _SERVICE_AGE_SECONDS * max(1.0, nodes / _SERVICE_AGE_NODES)
     if call.verb == "start":
         return _POD_START_SECONDS
     if call.verb in _MUTATIONS:
@@ -57,8 +63,9 @@ class LatencyRecorder:
     own_limits: the scenario's latency limits in seconds, keyed by the name of the call.
     """
 
-    def __init__(self, own_limits: Mapping[str, float] | None = None) -> None:
+    def __init__(self, own_limits: Mapping[str, float] | None = None, nodes: int = 0) -> None:
         self.own_limits = dict(own_limits or {})
+        self._nodes = nodes
         self.began = time.monotonic()
         self.errors: Counter[str] = Counter()
         self._samples: defaultdict[CallKind, tuple[array[float], array[float]]] = defaultdict(
@@ -72,13 +79,19 @@ class LatencyRecorder:
         self._samples.clear()
 
     def limit(self, call: CallKind) -> float | None:
-        return self.own_limits.get(call.name, latency_limit(call))
+        return self.own_limits.get(call.name, latency_limit(call, self._nodes))
 
     def add(self, call: CallKind, began: float, seconds: float) -> None:
         """Record a latency, or FAILED, for a request that began at the monotonic time `began`."""
         times, latencies = self._samples[call]
         times.append(began - self.began)
         latencies.append(seconds)
+
+    def take(self) -> Iterator[tuple[CallKind, float, float]]:
+        """Remove all samples, and return what `add` got for each."""
+        for call in list(self._samples):
+            for at, seconds in zip(*self._samples.pop(call), strict=True):
+                yield call, self.began + at, seconds
 
     def gap(self, at: float) -> float | None:
         """Seconds from a fault at time `at` until the first success of a later request; None if there was no success.

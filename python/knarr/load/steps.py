@@ -27,14 +27,16 @@ from knarr.cluster.refusal import Refusal
 from knarr.conventions.load_runs import LABEL
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_micro_time
-from knarr.load import readiness, scenario
+from knarr.load import readiness, scenario, workloads
 from knarr.load.fleet import Fleet
 from knarr.load.leader import find_process
 from knarr.load.placement import ForeignPods, with_run_label
 from knarr.load.pod_startup import StartupTracker
 from knarr.load.progress import Progress, ProgressBoard, Reporter
+from knarr.load.service_age import ServiceAge
 from knarr.load.slo import FAILED, CallKind, LatencyRecorder
 from knarr.load.waiting import JournalWait, ObjectSet, Observer, is_tracked
+from knarr.load.workload_steps import WorkloadSteps
 from knarr.sdk.kinds import Kinds
 
 _SILENCE_MAX: Final = 10.0  # seconds that a server may be silent before the run gives up
@@ -65,10 +67,12 @@ class StepRunner:
         nodes: Fleet | None,
         say: Reporter,
     ) -> None:
-        self.recorder = LatencyRecorder(plan.latency_limits)
+        self.recorder = LatencyRecorder(plan.latency_limits, plan.nodes)
         self.board = ProgressBoard()
         self.observer = Observer(client, f"{LABEL}={run}", namespaces, nodes.prefix if nodes else "", self.board)
         self.starts = StartupTracker(self.observer.pods, self.recorder, plan.pod_start if nodes else 0.0)
+        self.workloads = WorkloadSteps(client, run, self.board, self.starts, self._record_request)
+        self.service_age: ServiceAge | None = None
         self.run = run
         self.namespaces = namespaces
         self.hollow = nodes is not None
@@ -97,6 +101,8 @@ class StepRunner:
         """Take the last measurements."""
         self._collect_results()
         self.unstarted = self.starts.end()
+        if self.service_age is not None:
+            self.service_age.end()
         if self._nodes is not None:
             now, limit = time.monotonic(), self.recorder.limit(_RENEWAL) or 0.0
             for seconds in self._nodes.unanswered():
@@ -138,6 +144,8 @@ class StepRunner:
     def _collect_results(self) -> None:
         """Collect the measurements of the background activity of nodes, watches and pods."""
         self.starts.poll()
+        if self.service_age is not None:
+            self.service_age.poll()
         batches = [(watches.take(), call) for watches, call in self._watches]
         if self._nodes is not None:
             batches.append((self._nodes.take(), _RENEWAL))
@@ -187,6 +195,10 @@ class StepRunner:
                 return await self._create(step, step.count)
             case scenario.Churn():
                 return await self._create(step, _request_count(step), step.lifetime)
+            case scenario.Fill():
+                return await self._fill(step)
+            case scenario.Change():
+                return await self.workloads.change(step.rate, step.duration)
             case scenario.Scale():
                 return await self._patch(step, {"spec": {"replicas": step.replicas}}, "scale")
             case scenario.Rollout():
@@ -235,6 +247,15 @@ class StepRunner:
             f"{step.word} {name}", calls, "POST", paths, range(count), step.rate, objects, body=body, delete=delete
         )
         self._pods_asked_for += len(objects.revisions) * readiness.pods_asked_for(template)
+        return progress
+
+    async def _fill(self, step: scenario.Fill) -> Progress:
+        if self._nodes is None:
+            raise Refusal("the workloads of the step 'fill' run only on hollow nodes", "use at least one node")
+        layout = workloads.plan_layout(self.namespaces, self._nodes.count, step.count)
+        progress, missing = await self.workloads.fill(layout, step.rate)
+        if missing:
+            raise WaitTimeout(self.board.with_last_error(f"{missing} of the {layout.pods} pods did not start"))
         return progress
 
     def _may_need_journal(self, objects: ObjectSet) -> bool:
@@ -309,19 +330,24 @@ class StepRunner:
             error = None if failed is None else transport_error(*failed, None)
             if isinstance(error, NotFound) and call.verb == "delete":  # a controller has already deleted it
                 error = None
-            if isinstance(error, _SCENARIO_ERRORS):
-                message = f"{call.verb} {call.resource}: {error.message}"
-                if isinstance(error, Forbidden | Unauthorized):
-                    raise Refusal(message, "change the scenario, or use a kubeconfig with more permissions")
-                raise Refusal(message, "change the scenario")
-            self.recorder.add(call, now - age, took if error is None else FAILED)
+            self._record_request(call, now - age, took, error)
             if error is not None:
-                self._count_error(error)
                 progress.failed += not is_deletion
             elif objects is not None and not is_deletion:
                 objects.record_write(number, revision, now - age)
                 if call.verb == "create" and objects.resource == PODS:
                     self.starts.record_creation(objects.key(number), now - age)
+
+    def _record_request(self, call: CallKind, due: float, seconds: float, error: ApiError | None) -> None:
+        """Raises Refusal if the error is the scenario's fault."""
+        if isinstance(error, _SCENARIO_ERRORS):
+            message = f"{call.verb} {call.resource}: {error.message}"
+            if isinstance(error, Forbidden | Unauthorized):
+                raise Refusal(message, "change the scenario, or use a kubeconfig with more permissions")
+            raise Refusal(message, "change the scenario")
+        self.recorder.add(call, due, seconds if error is None else FAILED)
+        if error is not None:
+            self._count_error(error)
 
     async def _watch(self, step: scenario.Watch) -> Progress:
         call, paths = await self._list_targets(step)
@@ -376,7 +402,7 @@ class StepRunner:
     async def settle(self) -> None:
         """After the last step, wait for the requested pods to start. Whatever is still missing then is a gap."""
         ended = progressed_at = asked_until = time.monotonic()
-        workloads = {
+        waits = {
             objects.name: JournalWait(self.observer.journal(objects.resource), objects, "ready")
             for objects in self._object_sets.values()
             if readiness.keeps_pods_running(objects.resource) and not objects.reached & {"ready", "rollout", "gone"}
@@ -384,8 +410,10 @@ class StepRunner:
         patience = self.starts.patience if self.starts.patience < _SETTLE_SECONDS_MAX else 0.0
         before, had_gaps = None, False
         while True:
-            gaps = self._workload_gaps(workloads)
-            if gaps or had_gaps:  # The workloads may have created more pods, so wait for those too.
+            gaps = self._workload_gaps(waits)
+            if (
+                gaps or had_gaps or self.starts.expects_pods
+            ):  # The workloads may have created more pods, so wait for those too.
                 asked_until = time.monotonic()
             had_gaps = bool(gaps)
             waiting = self.starts.count_waiting(asked_until)
@@ -398,11 +426,21 @@ class StepRunner:
             await asyncio.sleep(_COLLECT_SECONDS)
         self.gaps += gaps
         self._refuse_stray_pod()
+        await self._wait_for_services()
 
-    def _workload_gaps(self, workloads: dict[str, JournalWait]) -> list[str]:
+    async def _wait_for_services(self) -> None:
+        """Wait until each earlier change of a Service has reached the nodes, or is overdue."""
+        if (ages := self.service_age) is None:
+            return
+        began = time.monotonic()
+        ages.poll()
+        while time.monotonic() - began <= min(ages.oldest, ages.limit):  # noqa: ASYNC110 - the core has no event
+            await asyncio.sleep(_COLLECT_SECONDS)
+
+    def _workload_gaps(self, waits: dict[str, JournalWait]) -> list[str]:
         gaps = [
             f"{unmet} of {wait.total} objects of {name!r} were not ready at the end"
-            for name, wait in workloads.items()
+            for name, wait in waits.items()
             if (unmet := wait.count_unmet())
         ]
         if (seen := self.observer.pods.owned) < self._pods_asked_for:

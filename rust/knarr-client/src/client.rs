@@ -180,6 +180,11 @@ impl Client {
         Self { inner, extra_headers: None, route: None }
     }
 
+    /// The host and port of the server that gets the next request.
+    pub fn current_server(&self) -> &str {
+        self.inner.pool.servers[self.inner.pool.current_server()].authority.as_str()
+    }
+
     /// The warnings that servers have sent since the last call, for the user.
     pub fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut self.inner.warnings.lock())

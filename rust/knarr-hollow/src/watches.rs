@@ -9,7 +9,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::Template;
 use crate::sample::Sample;
-use crate::watch::{NullListener, Role, Watch, WatchStats};
+use crate::watch::{NullListener, Watch, WatchStats};
 
 /// Maximum number of watches that are opened at the same time.
 const CONCURRENCY_MAX: usize = 256;
@@ -47,8 +47,7 @@ impl Watches {
                 tokio::time::sleep_until(due.into()).await;
                 let path = paths[number as usize % paths.len()].clone();
                 let (client, stats) = (client.clone(), own.clone());
-                let watch =
-                    Watch { client, path, number, stats, due: Some(due), from: 0, moved: None, role: Role::Reflector };
+                let watch = Watch { client, path, number, stats, due: Some(due) };
                 held.spawn(watch.run(NullListener));
                 counter.fetch_add(1, Ordering::Relaxed);
             }

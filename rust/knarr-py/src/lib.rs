@@ -25,7 +25,7 @@ mod module {
     #[pymodule_export]
     use crate::client::{
         completions::Completions,
-        hollow::{HeldWatches, HollowNodes, Journal, StallMeter, Track, Volley},
+        hollow::{ChangeTimes, HeldWatches, HollowNodes, Journal, StallMeter, Track, Volley},
         ownership::Ownership,
         page::Page,
         transport::{Channels, Chunks, Pending, Transport, check},

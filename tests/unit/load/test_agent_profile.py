@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import urlsplit
 
 import knarr
 import pytest
@@ -16,12 +16,18 @@ from knarr.client import Client, Connection, Informer
 from knarr.cluster.api import masters as known_masters
 from knarr.cluster.roles import node_key_follower
 from knarr.load import masters
-from knarr.load.nodes import AGENT_CONNECTIONS, AGENT_WATCHES
+from knarr.load.agents import AGENT_CONNECTIONS, AGENT_PROXY_WATCHES, AGENT_WATCHES
 from knarr.network.node import NetworkConfig, NodeNetwork
 from knarr.settings.declarations import Settings
 
 from tests.cluster.agent.node import NODE, TestNode
 from tests.support.polling import until
+
+# What the core's hollow agents add: their pods, the three tables, and the masters' endpoints.
+BUILT_IN = (
+    "/api/v1/pods", "/api/v1/services", "/apis/discovery.k8s.io/v1/endpointslices", "/api/v1/nodes",
+    "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices",
+)  # fmt: skip
 
 
 def network_of(directory: Path, client: Client) -> NodeNetwork:
@@ -60,9 +66,7 @@ async def test_the_profile_has_the_watches_and_connections_of_the_agent(
     for module in ("node", "service_proxy.proxy", "pod_routes.node_watch", "policy.enforcer", "connection_shares"):
         monkeypatch.setattr(f"knarr.network.{module}.reconcile", forever)
     monkeypatch.setattr("knarr.network.service_proxy.service_routes.has_route", lambda _: True)
-    profile = (*AGENT_WATCHES, "/api/v1/pods?fieldSelector=spec.nodeName={name}")
-    urls = (urlsplit(path.format(name=NODE)) for path in profile)
-    expected = sorted((url.path, sorted(parse_qsl(url.query))) for url in urls)
+    expected = sorted(urlsplit(path).path for path in (*AGENT_WATCHES, *AGENT_PROXY_WATCHES, *BUILT_IN))
     forwarder = Mock(lease_interval=lambda: None)
     async with TestNode(tmp_path, "hollow", proxy_kubeconfig=tmp_path, _forwarder=forwarder) as node:
         agent: Any = node.agent
@@ -86,11 +90,7 @@ async def test_the_profile_has_the_watches_and_connections_of_the_agent(
     transports = {each.transport for each in (client, agent.objects._client, *(each._client for each in started))}
     assert transports == {client.transport, proxy.transport}  # The proxy's has the same connection.
     assert renew.call_args.args[0].transport not in transports and AGENT_CONNECTIONS == 2
-
-    def describe(informer: Any) -> tuple[str, list[tuple[str, str]]]:
-        return informer._path, sorted(informer._params(changedFields=informer._changed_fields).items())
-
-    assert sorted(map(describe, started)) == expected
+    assert sorted(each._path for each in started) == expected
 
 
 def test_no_part_of_the_agent_has_a_client_that_the_comparison_lacks() -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from knarr import Cluster
-from knarr.load.host import connection_budget
+from knarr.load.host import agent_budget, connection_budget
 
 from tests.support.polling import eventually
 from tests.unit.load.command import left, loading, pod
@@ -86,6 +86,20 @@ def test_the_remaining_servers_must_hold_all_connections(
     monkeypatch.setattr("resource.setrlimit", lambda _, limits: None)
     budget = connection_budget(nodes, 10, 0, per_node=2, servers=servers, server_files=server_files)
     assert (budget.connections, budget.processes, budget.sharing_nodes) == (connections, processes, sharing)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "has_feed", "sharing"),
+    [(9_800, True, 0), (20_000, True, 5_436), (100_000, True, 90_770), (20_000, False, 10_192)],
+)
+def test_agents_beyond_the_limit_share_in_groups(nodes, has_feed, sharing, monkeypatch, tmp_path):
+    (ports := tmp_path / "ports").write_text("10000\t59999\n")
+    monkeypatch.setattr("knarr.load.host.PORT_RANGE", ports)
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 20_000))
+    monkeypatch.setattr("resource.setrlimit", lambda _, limits: None)
+    budget = agent_budget(nodes, has_feed, 0, servers=3, server_files=None)
+    assert budget.sharing_nodes == sharing
+    assert nodes - sharing + sharing / budget.group_size <= budget.sets
 
 
 def test_nodes_of_all_processes_run_pods_and_fail(cluster, tmp_path):

@@ -15,7 +15,16 @@ MAP = "object: {apiVersion: v1, kind: ConfigMap, metadata: {name: a}}"
 
 
 def test_shipped_scenarios_are_valid_and_described() -> None:
-    assert included_scenarios() == ["churn", "density", "failover", "list-storm", "operator", "rollout", "watch-storm"]
+    assert included_scenarios() == [
+        "churn",
+        "density",
+        "failover",
+        "list-storm",
+        "operator",
+        "rollout",
+        "watch-storm",
+        "workloads",
+    ]
     for name in included_scenarios():
         scenario = load_scenario(name, {})
         assert scenario.steps or scenario.script

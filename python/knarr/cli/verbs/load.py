@@ -26,7 +26,7 @@ lazy from knarr.load.scenario import load_scenario
 @connection_flags
 @click.option("--nodes", type=click.IntRange(0), help="Number of hollow nodes. 0: use the cluster's own nodes.")
 @click.option("--watches", type=click.IntRange(1), help="Number of watches per hollow node. A real node has 18.")
-@click.option("--profile", type=click.Choice(["kubelet", "agent"]), help="Whose watches the hollow nodes hold.")
+@click.option("--profile", type=click.Choice(["kubelet", "agent"]), help="What the hollow nodes imitate.")
 @click.option(
     "--rate", type=click.FloatRange(0, min_open=True), help="Requests per second, for steps that do not set it."
 )
@@ -52,9 +52,9 @@ def command(
 ) -> None:
     """Run a load test against a Kubernetes API server, and check Kubernetes' service levels.
 
-    Included scenarios: churn, density, failover, list-storm, operator, rollout, watch-storm. The exit code is 1 if a
-    level is missed, or the result is inconclusive. `compare` shows two results of `-o json` side by side. `clean`
-    removes what killed runs have left behind."""
+    Included scenarios: churn, density, failover, list-storm, operator, rollout, watch-storm, workloads. The exit code
+    is 1 if a level is missed, or the result is inconclusive. `compare` shows two results of `-o json` side by side.
+    `clean` removes what killed runs have left behind."""
     flags = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
     if scenario[0] == "compare":
         if len(scenario) != 3 or not {*flags} <= {"scenario", "html"} or given_flags():

@@ -1,13 +1,13 @@
-//! Load tests for `knarr.load`: `_core.HollowNodes`, `Volley`, `HeldWatches`, `Track`, `Journal` and `StallMeter`,
-//! based on the crate knarr-hollow.
+//! Load tests for `knarr.load`: `_core.HollowNodes`, `Volley`, `HeldWatches`, `Track`, `Journal`, `ChangeTimes` and
+//! `StallMeter`, based on the crate knarr-hollow.
 
 use std::time::{Duration, Instant};
 
 use http::Method;
 use knarr_client::{ApiResponse, Error};
 use knarr_hollow::{
-    LastError, NodeOptions, Nodes, OwnPods, PodScope, RequestFailure, RequestPlan, Sample, StartOutcome, TargetState,
-    Template, Watches,
+    AgentOptions, Certified, LastError, NodeOptions, Nodes, OwnPods, PodScope, RequestFailure, RequestPlan, Sample,
+    StartOutcome, TargetState, Template, Watches,
 };
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -55,6 +55,9 @@ fn check_rate(rate: f64) -> PyResult<f64> {
     if RATES.contains(&rate) { Ok(rate) } else { Err(PyValueError::new_err(format!("{rate} is not a valid rate"))) }
 }
 
+/// The fields of [`AgentOptions`], from Python.
+type AgentRow = (Option<Vec<String>>, Vec<String>, usize, bool);
+
 /// Simulated nodes, which run no containers.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct HollowNodes {
@@ -66,7 +69,7 @@ pub(crate) struct HollowNodes {
 impl HollowNodes {
     #[new]
     #[pyo3(signature = (transport, *, name, labels, renewal, pod_start, watches, connections, pod_addresses,
-        node_address_base, own_pods=None, listed=false, agent=false))]
+        node_address_base, own_pods=None, agent=None))]
     #[allow(clippy::too_many_arguments, reason = "named in Python")]
     fn new(
         transport: Bound<'_, Transport>,
@@ -79,8 +82,7 @@ impl HollowNodes {
         pod_addresses: (u32, u32),
         node_address_base: u32,
         own_pods: Option<(String, Vec<String>)>,
-        listed: bool,
-        agent: bool,
+        agent: Option<AgentRow>,
     ) -> PyResult<Self> {
         let plan = NodeOptions {
             name: Template::new(name),
@@ -91,10 +93,13 @@ impl HollowNodes {
             own_pods: own_pods.map(|(run, namespaces)| OwnPods::new(run, namespaces)),
             pod_addresses: pod_addresses.0..pod_addresses.1,
             node_address_base,
-            agent,
+            agent: agent.map(|(feed_masters, proxy_watches, group_size, is_resuming)| AgentOptions {
+                feed_masters,
+                proxy_watches: proxy_watches.iter().map(|path| Template::new(path)).collect(),
+                group_size,
+                is_resuming,
+            }),
             connections,
-            listed,
-            return_seconds: knarr_gateway::forwarder::RETURN_SECONDS,
         };
         let _inside = runtime()?.enter();
         let nodes = Nodes::new(transport.get().client.clone(), plan);
@@ -102,8 +107,19 @@ impl HollowNodes {
     }
 
     /// Register `count` nodes, numbered from `first`. `node` is the template, in JSON.
-    fn add(&self, py: Python<'_>, on: Waiter<'_>, node: &str, first: u32, count: u32) -> PyResult<Py<PyAny>> {
-        let work = self.nodes.add(Template::new(node), first, count);
+    fn add(
+        &self,
+        py: Python<'_>,
+        on: Waiter<'_>,
+        node: &str,
+        first: u32,
+        count: u32,
+        certified: Vec<(Py<Transport>, Option<Py<Transport>>)>,
+    ) -> PyResult<Py<PyAny>> {
+        let client = |transport: &Py<Transport>| transport.get().client.clone();
+        let certified =
+            certified.iter().map(|(node, proxy)| Certified { node: client(node), proxy: proxy.as_ref().map(client) });
+        let work = self.nodes.add(Template::new(node), first, count, certified.collect());
         run_call(py, on, &self.transport.get().factories, async move {
             match work.await {
                 Ok(()) => Outcome::Nothing,
@@ -156,6 +172,17 @@ impl HollowNodes {
 
     fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
         to_rows(py, self.nodes.take_samples())
+    }
+
+    #[getter]
+    fn service_revisions(&self, py: Python<'_>) -> (u64, u64) {
+        py.detach(|| self.nodes.service_revisions()).into()
+    }
+
+    fn placement(&self, py: Python<'_>) -> (Vec<(String, usize)>, usize) {
+        let placement = py.detach(|| self.nodes.placement());
+        let by_server = placement.by_server.into_iter().map(|(server, count)| (server.to_string(), count));
+        (by_server.collect(), placement.without_standby)
     }
 
     fn unanswered(&self) -> Vec<f64> {
@@ -391,6 +418,37 @@ impl Journal {
             (position, version.key, version.seen.elapsed().as_secs_f64(), json)
         };
         self.0.versions_after(position, most).into_iter().map(to_row).collect()
+    }
+
+    fn cancel(&self) {
+        self.0.cancel();
+    }
+}
+
+/// Records when Services or EndpointSlices change.
+#[pyclass(frozen, module = "knarr._core")]
+pub(crate) struct ChangeTimes(knarr_hollow::ChangeTimes);
+
+#[pymethods]
+impl ChangeTimes {
+    #[new]
+    fn new(transport: &Bound<'_, Transport>, path: &str) -> PyResult<Self> {
+        let _inside = runtime()?.enter();
+        Ok(Self(knarr_hollow::ChangeTimes::new(transport.get().client.clone(), path)))
+    }
+
+    #[getter]
+    fn revision(&self) -> Option<u64> {
+        self.0.revision()
+    }
+
+    #[getter]
+    fn last_error<'py>(&self, py: Python<'py>) -> ErrorRow<'py> {
+        to_error_row(py, self.0.last_error())
+    }
+
+    fn take(&self) -> Vec<(u64, f64)> {
+        self.0.take().into_iter().map(|(revision, at)| (revision, at.elapsed().as_secs_f64())).collect()
     }
 
     fn cancel(&self) {
