@@ -20,8 +20,7 @@ lazy from knarr.client import HttpClient, load_kubeconfig
 lazy from lightkube import AsyncClient, KubeConfig
 lazy from lightkube.resources.core_v1 import Pod
 
-lazy from bench.scale.copies import LABELS, hollow_nodes
-lazy from bench.scale.steady import POD
+lazy from bench.scale.copies import LABELS, POD, hollow_nodes
 
 PODS = 20_000
 PAGE = 500

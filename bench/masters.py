@@ -41,9 +41,14 @@ class Host:
     def data_dir(self) -> Path:
         return self.folder / self.name
 
+    @property
+    def wrapper(self) -> tuple[str, ...]:
+        """The command that runs another on this host."""
+        return ()
+
     def knarr(self, *arguments: str) -> str:
         """Run a knarr command here. Raises CalledProcessError."""
-        command = [self.command, *arguments, "--data-dir", str(self.data_dir)]
+        command = [*self.wrapper, self.command, *arguments, "--data-dir", str(self.data_dir)]
         done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=600)
         if done.returncode:
             print(done.stderr, file=sys.stderr)  # the exception omits it

@@ -4,6 +4,7 @@ tools scale NODES ...`, `python -m tools scenarios`, `python -m tools peer COMMA
 import argparse
 import importlib
 import sys
+from dataclasses import fields
 
 from bench.harness import main as benchmarks
 lazy from bench import scenarios
@@ -64,13 +65,12 @@ def main(argv: list[str] | None = None) -> int:
         "scale", help="the figures of docs/reference/scale.md: clusters of so many hollow nodes each"
     )
     scale.add_argument("nodes", nargs="+", type=int)
-    scale.add_argument("--light", action="store_true", help="Leases every 40 s and 3 watches a node, not 10 s and 18")
     scale.add_argument("--pods", type=int, default=10, metavar="N", help="pods on each node (default: 10)")
-    scale.add_argument("--peer", action="store_true", help="measure Kubernetes, not knarr")
-    scale.add_argument("--churn", action="store_true", help="create and delete 100 pods a second behind one Service")
-    scale.add_argument("--failover", action="store_true", help="three masters, which are killed and restarted")
-    scale.add_argument("--etcd", action="store_true", help="with --failover: on an external etcd of three members")
-    scale.add_argument("--no-history", action="store_true", help="with --failover: switch the history off")
+    scale.add_argument("--failover", action="store_true", help="change workloads, restart each master, lose the leader")
+    scale.add_argument("--no-restarts", action="store_true", help="with --failover: only lose the leader")
+    scale.add_argument("--release", action="store_true", help="the masters are those of the last release")
+    scale.add_argument("--etcd", action="store_true", help="on an external etcd of three members")
+    scale.add_argument("--no-history", action="store_true", help="switch the history off")
     for measuring in (bench, scale):
         measuring.add_argument("--record", action="store_true", help="update the documents; needs an idle machine")
     peer = tools.add_parser("peer", help="run a command against a throwaway Kubernetes, which KUBECONFIG names")
@@ -79,20 +79,12 @@ def main(argv: list[str] | None = None) -> int:
     tools.add_parser("scenarios", help="a small run of each of knarr load's scenarios against the peer")
     options = parser.parse_args(argv)
     if options.tool == "scale":
-        if options.churn and (options.light or options.pods != sizes.PODS_PER_NODE):
-            parser.error("scale: --churn takes neither --light nor --pods")
-        if options.failover and (options.light or options.peer or options.churn):
-            parser.error("scale: --failover takes only --pods, --etcd and --no-history")
-        if options.etcd and not options.failover:
-            parser.error("scale: --etcd needs --failover")
-        if options.no_history and (options.record or not options.failover):
-            parser.error("scale: --no-history needs --failover, and is not recorded")
-        if options.failover:
-            variant = {name: getattr(options, name) for name in ("pods", "etcd", "record")}
-            code = sizes.main_of_failover(options.nodes, history=not options.no_history, **variant)
-        else:
-            variant = {name: getattr(options, name) for name in ("pods", "light", "peer", "churn", "record")}
-            code = sizes.main(options.nodes, **variant)
+        if options.no_restarts and not options.failover:
+            parser.error("scale: --no-restarts needs --failover")
+        if options.no_history and options.record:
+            parser.error("scale: --no-history is not recorded")
+        variant = sizes.Variant(**{each.name: getattr(options, each.name) for each in fields(sizes.Variant)})
+        code = sizes.main(options.nodes, variant, options.record)
         return max(code, generate("results", check=False)) if options.record else code
     if options.tool == "peer":
         if not options.command:

@@ -3,7 +3,6 @@ namespace has no way out: install what the measurement needs first."""
 
 import os
 import pickle
-import pkgutil
 import subprocess
 import sys
 from collections.abc import Callable
@@ -13,22 +12,23 @@ from bench.harness.results import Figure, Unavailable
 from tests.support.processes import exit_on_sigterm
 from tests.support.programs import ROOT
 
+BRIDGE, NET = "bench0", "192.0.2"
 SETUP = (
-    "ip link set lo up && ip link add bench0 up type bridge && ip address add 192.0.2.77/24 dev bench0 && "
-    'ip route add default via 192.0.2.1 && exec "$@"'
+    f"ip link set lo up && ip link add {BRIDGE} up address 02:00:00:00:00:77 type bridge && "
+    f'ip address add {NET}.77/24 dev {BRIDGE} && ip route add default via {NET}.1 && exec "$@"'
 )
 
 
 def isolated(measure: Callable[[Path], list[Figure]], directory: Path) -> list[Figure]:
-    """Call a module's function in another process. Raises Unavailable."""
-    name = f"{measure.__module__}:{measure.__name__}"
+    """Call a module's function, or a `partial` of one, in another process. Raises Unavailable."""
     if os.geteuid() != 0:
-        raise Unavailable(f"{measure.__module__} needs root")
-    command = ["unshare", "--net", "sh", "-c", SETUP, "sh", sys.executable, "-m", __name__, name, str(directory)]
+        raise Unavailable("this benchmark needs root")
+    (directory / "measure").write_bytes(pickle.dumps(measure))
+    command = ["unshare", "--net", "sh", "-c", SETUP, "sh", sys.executable, "-m", __name__, str(directory)]
     child = subprocess.Popen(command, cwd=ROOT)
     try:
         if child.wait():
-            raise Unavailable(f"{measure.__module__} failed")
+            raise Unavailable("the benchmark failed")
     finally:
         child.terminate()
         child.wait()
@@ -36,10 +36,11 @@ def isolated(measure: Callable[[Path], list[Figure]], directory: Path) -> list[F
     return figures
 
 
-def main(name: str, directory: Path) -> None:
+def main(directory: Path) -> None:
     exit_on_sigterm()
-    (directory / "figures").write_bytes(pickle.dumps(pkgutil.resolve_name(name)(directory)))
+    measure = pickle.loads((directory / "measure").read_bytes())
+    (directory / "figures").write_bytes(pickle.dumps(measure(directory)))
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], Path(sys.argv[2]))
+    main(Path(sys.argv[1]))

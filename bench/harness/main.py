@@ -46,7 +46,8 @@ PARTS = {
     "crowd-families": "bench.crowd:measure_families",
     "restart": "bench.scale.restart:measure",
     "largest": "bench.scale.largest:measure",
-    "node-cost": "bench.scale.node_cost:measure",
+    "daemon-rollout": "bench.scale.daemons:measure",
+    "beside-kubernetes": "bench.scale.beside:measure",
     "hosts": "bench.hosts:measure",
     "build": "bench.build:measure",
 }

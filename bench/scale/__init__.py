@@ -1,5 +1,5 @@
-"""`python -m tools scale`: the figures of docs/reference/scale.md, from clusters with thousands of nodes that `knarr
-load` simulates.
+"""The figures of docs/reference/scale.md, from clusters with thousands of nodes that `knarr load` simulates.
 
-Start reading at measure.py. steady.py and rules.py are scenarios.
+Start reading at measure.py (`python -m tools scale`). cluster.py sets up three masters under the scenario `workloads`,
+and failover.py measures them.
 """

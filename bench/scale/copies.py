@@ -18,7 +18,6 @@ from knarr.load.host import connection_budget
 from knarr.load.nodes import HollowNodes
 
 from bench.harness.results import Unavailable
-from bench.scale.steady import POD
 from tests.support.sides import IGNORE_HOST_CONFIG, Knarr
 
 PODS, WATCHES, RENEWAL_SECONDS = 1_000_000, 3, 40
@@ -30,6 +29,21 @@ FLAGS = ("--store-quota", "8Gi", "--node-monitor-grace-period", "3600")  # the c
 UID = slice(18, 34)  # in a stored object: rust/knarr-value/src/stored.rs
 BATCH = 200
 WAIT_SECONDS_MAX = 1800
+POD = {
+    "apiVersion": "v1",
+    "kind": "Pod",
+    "metadata": {"name": "pod"},
+    "spec": {
+        "terminationGracePeriodSeconds": 1,
+        "containers": [
+            {
+                "name": "pause",
+                "image": "registry.k8s.io/pause:3.10",
+                "resources": {"requests": {"cpu": "100m", "memory": "100Mi"}},
+            }
+        ],
+    },
+}
 
 Record = tuple[bytes, bytes]
 

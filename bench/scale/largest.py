@@ -13,15 +13,15 @@ from knarr.load.slo import percentile
 
 from bench.harness.results import KNARR, Figure, column
 from bench.scale import copies
-from bench.scale.churning import CHURN_PER_SECOND, LIFETIME_SECONDS
-from bench.scale.copies import all_watch, hollow_nodes, reached
+from bench.scale.copies import POD, all_watch, hollow_nodes, reached
 from bench.scale.runs import Row, load, pod_latencies
-from bench.scale.steady import POD
 from tests.support import processes
 from tests.support.sides import Knarr
 
 NODES = 100_000
 CALM_SECONDS = 30
+CHURN_PER_SECOND = 50
+LIFETIME_SECONDS = 10  # longer than the service level of a start, so that a late pod is counted
 MEASURED_SECONDS = BOOKMARK_SECONDS = 60
 SERVICE = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "new"}, "spec": {"ports": [{"port": 80}]}}
 

@@ -18,8 +18,8 @@ from bench.harness.results import KNARR, RELEASE, Figure, column
 from bench.release import compile_python, release
 from bench.scale import copies
 from bench.scale.copies import WAIT_SECONDS_MAX, all_watch, hollow_nodes, reached
-from bench.scale.failover import Writer
 from bench.scale.runs import Row
+from bench.scale.writer import Writer
 from tests.support import processes
 from tests.support.sides import Knarr
 
@@ -93,5 +93,5 @@ async def kill_server(side: Knarr) -> list[Row]:
         ("until the pod of a new Deployment is bound", "s", bound - killed),
         ("until it is Ready", "s", ready - killed),
         ("until all nodes watch again", "s", watching - killed),
-        ("longest pause of writes meanwhile", "s", writer.longest_pause(written, max(watching, ready))),
+        ("longest pause of writes meanwhile", "s", writer.longest_pause(written, max(watching, ready)).seconds),
     ]
