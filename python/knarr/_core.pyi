@@ -1158,6 +1158,25 @@ class Chunks:
         """End the request now. A traceback may keep this object alive for long."""
 
 @final
+class Feed:
+    """One stream to a knarr master for all watches. It reconnects by itself, and resumes all subscriptions at once."""
+
+    def __new__(cls, transport: Transport) -> Feed: ...
+    def subscribe(self, path: str, revision: int, headers: list[tuple[str, str]]) -> Subscription:
+        """Watch a collection from the revision of a list. Raises ValueError for a long path or a full feed."""
+    def replicate(self, path: str, headers: list[tuple[str, str]]) -> Subscription:
+        """Follow the table of the collection at `path`: the pages of a list, and then events. Raises ValueError."""
+    def reconnect(self) -> None:
+        """Resume all subscriptions in a new request, at once."""
+
+@final
+class Subscription:
+    def next(self, on: _On) -> Any:
+        """The next bytes; True when a master has accepted the subscription; the exception of a failure after which the
+        feed tries again; None after `close`. A final refusal is raised."""
+    def close(self) -> None: ...
+
+@final
 class Channels:
     """A WebSocket with numbered channels. next: (channel, bytes), or None at the end."""
 

@@ -13,6 +13,9 @@ The sink gets the bytes as the server sent them, so that a view in the core can 
 `ObjectSink` turns them into callbacks with dicts, for users that watch only a few objects (the agent). The back-off
 starts at 0.8 s and doubles up to 30 s, with jitter, as in client-go's reflector. If a working watch breaks, the
 back-off starts at 0.2 s.
+
+With a `FeedClient`, the watch is a subscription of the client's feed, which resumes it by itself. If the informer asks
+for differences, the subscription also brings the list.
 """
 
 import asyncio
@@ -22,8 +25,9 @@ import re
 import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager
 from http import HTTPStatus
-from typing import Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from knarr.client.errors import ApiError, ConnectionFailed, Expired, TooManyRequests, error_from_status
 from knarr.client.http import HttpClient
@@ -32,6 +36,9 @@ from knarr.client.pages import Query, continue_token, follow_tokens_async
 from knarr.client.protocol import Client, Object, Resource
 from knarr.kits.log_format import library_logger
 from knarr.kits.tasks import report_member_health
+
+if TYPE_CHECKING:
+    from knarr.client.feed import FeedClient
 
 _log = library_logger(__name__)
 
@@ -99,6 +106,7 @@ class Informer:
         # Rate-limit the events of large objects (large_events.py). The sink must be an ObjectSink or a VersionSink.
         paced: bool = False,
         urgent: bool = False,  # retry every few seconds while no server is available
+        differences: bool = False,  # for a whole kind: a feed may send only what agents read (`FeedClient.replicate`)
     ) -> None:
         if paced and not isinstance(sink, _ParsingSink):
             raise TypeError("a paced informer needs an ObjectSink or a VersionSink")
@@ -109,6 +117,10 @@ class Informer:
         self._recovery: asyncio.TimerHandle | None = None
         self._changed_fields = ",".join(changed_fields)
         self._consistent, self._urgent = consistent, urgent
+        # Only agents have a feed, so other processes do not load its module.
+        self._feed = cast("FeedClient", client) if getattr(type(client), "has_feed", False) else None
+        self._differences = differences
+        self._last_interruption = ""
         self.resource = resource
         self.synced = asyncio.Event()
         self.failures = 0
@@ -138,6 +150,9 @@ class Informer:
 
     async def _list_and_watch(self) -> None:
         try:
+            if self._differences and self._feed is not None:
+                await self._follow_differences(self._feed)
+                return
             if not self._revision:
                 await self.list()
             await self.follow()
@@ -162,7 +177,20 @@ class Informer:
             self._report_health(str(error))
             self._on_error_change()
 
+    def _on_feed_failure(self, error: ApiError) -> None:
+        """Handle a failure after which the feed tries again. It does so every few seconds, so log only a new reason."""
+        self._cancel_recovery()
+        self._record_failure(error)
+        if str(error) != self._last_interruption:
+            self._last_interruption = str(error)
+            _log.warning("list or watch failed", extra={"resource": self.resource.group_resource, "error": str(error)})
+
+    def _cancel_recovery(self) -> None:
+        if self._recovery is not None:
+            self._recovery.cancel()
+
     def _on_watch_opened(self) -> None:
+        self._last_interruption = ""
         if self._failing_since is not None:
             self._recovery = asyncio.get_running_loop().call_later(_RECOVERY_SECONDS, self._clear_error)
 
@@ -176,7 +204,20 @@ class Informer:
     def _report_health(self, reason: str | None) -> None:
         report_member_health(f"watch/{self.resource.group_resource}", self, reason)
 
-    def _stream(self, params: dict[str, str]) -> AsyncIterator[bytes]:
+    def _stream(self) -> AsyncIterator[bytes]:
+        selection = self._params(changedFields=self._changed_fields)
+        if self._feed is not None:
+            return self._feed.subscribe(
+                self._path,
+                self._revision,
+                selection,
+                accept=self._accept,
+                on_open=self._on_watch_opened,
+                on_failure=self._on_feed_failure,
+            )
+        seconds = _WATCH_MIN + self._random.randrange(_WATCH_MIN)
+        watch = {"watch": "true", "allowWatchBookmarks": "true", "timeoutSeconds": str(seconds)}
+        params = selection | self._params(**watch, resourceVersion=self._revision)
         # HttpClient retries a 429 silently, so count the watch as open only once the server has accepted it.
         if isinstance(self._client, HttpClient):
             return self._client.stream(self._path, params=params, accept=self._accept, on_open=self._on_watch_opened)
@@ -204,23 +245,37 @@ class Informer:
 
     async def follow(self) -> None:
         """Run one watch, from the last revision until it ends."""
-        seconds = _WATCH_MIN + self._random.randrange(_WATCH_MIN)
-        params = self._params(
-            watch="true",
-            allowWatchBookmarks="true",
-            resourceVersion=self._revision,
-            timeoutSeconds=str(seconds),
-            changedFields=self._changed_fields,
-        )
+        async with self._watching():
+            async for chunk in self._stream():
+                self._revision = self._sink.chunk(chunk) or self._revision
+                del chunk  # Free the chunk, or every idle watch would hold its last chunk.
+
+    async def _follow_differences(self, client: FeedClient) -> None:
+        """Run one subscription to a table. Its first chunks are the pages of a list."""
+        chunks = client.replicate(self._path, on_open=self._on_watch_opened, on_failure=self._on_feed_failure)
+        is_listing = None  # until the first page: a subscription that is refused must leave the sink as it is
+        async with self._watching():
+            async for chunk in chunks:
+                if is_listing is False:
+                    self._sink.chunk(chunk)
+                else:
+                    if is_listing is None:
+                        self._sink.begin()
+                    revision, token = self._sink.page(chunk)
+                    if not (is_listing := bool(token)):
+                        self._sink.finish(revision)
+                        self.synced.set()
+                del chunk
+
+    @asynccontextmanager
+    async def _watching(self) -> AsyncIterator[None]:
+        """Surrounds one watch, and adapts the back-off to how long it has lasted."""
         began = time.monotonic()
         self._sink.reset()
         try:
-            async for chunk in self._stream(params):
-                self._revision = self._sink.chunk(chunk) or self._revision
-                del chunk  # Free the chunk, or every idle watch would hold its last chunk.
+            yield
         finally:
-            if self._recovery is not None:
-                self._recovery.cancel()
+            self._cancel_recovery()
             if time.monotonic() - began > _WORKING_SECONDS:
                 self._backoff, self._short_watches = _BACKOFF_RECONNECT, 0
             elif time.monotonic() - began < 1.0:

@@ -28,8 +28,10 @@ class CopyLimit:
         self._bytes = FairBudget(SHARES * NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MIN)
 
     def admit(self, key: Key, item: Object | None) -> bool:
-        """Charge an object's new size in place of its old size. Returns False if the object exceeds the limit."""
-        fits = self._bytes.request(*key, 0 if item is None else len(marshal.dumps(self._fields(item))))
+        """Charge an object's new size in place of its old size. Returns False if the object exceeds the limit,
+        or if the master has omitted its contents from the feed for the same reason."""
+        size = 0 if item is None else len(marshal.dumps(self._fields(item)))
+        fits = not (item and item.get("omitted")) and self._bytes.request(*key, size)
         if not fits:
             self._bytes.set(*key, 0)
         return fits

@@ -146,7 +146,6 @@ class NodeNetwork:
             tables=tables,
             bridge=config.bridge,
         )
-        self.count_nodes = self._routes.count_nodes
         self._reachability = Reachability(
             client, self._routes.probe_targets, partial(report_fault, node_faults.PODS_UNREACHABLE)
         )

@@ -48,7 +48,7 @@ class Watch:
         *,
         pacer: Pacer | None = None,  # delays the objects of a namespace that has used up its time budget
         limit: CopyLimit | None = None,
-        **selection: Any,  # the informer's namespace, selectors and changed_fields
+        **selection: Any,  # the informer's namespace, selectors, changed_fields and differences
     ) -> None:
         self._limit = limit
         self._pacer = pacer or Pacer()

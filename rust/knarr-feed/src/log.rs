@@ -15,8 +15,6 @@ use crate::table::Table;
 const BYTES_MAX: usize = 32 << 20;
 /// The most ticks that are kept: 80 s of the shortest ones, and hours in a large cluster.
 const TICKS_MAX: usize = 8_192;
-/// A snapshot serves new subscribers until the ticks after it are larger than itself, and than this.
-const SNAPSHOT_LAG_BYTES_MIN: usize = 16 << 10;
 
 pub struct Log {
     key: DigestKey,
@@ -29,7 +27,6 @@ pub struct Log {
     pub(crate) ticks_max: usize,
     bytes: usize,
     snapshot: Option<Arc<Batch>>,
-    bytes_after_snapshot: usize,
 }
 
 impl Log {
@@ -44,7 +41,6 @@ impl Log {
             ticks_max: TICKS_MAX,
             bytes: 0,
             snapshot: None,
-            bytes_after_snapshot: 0,
         }
     }
 
@@ -68,22 +64,24 @@ impl Log {
         self.snapshot.take_if(|snapshot| snapshot.revision < self.floor);
         (self.revision, self.digest) = (tick.revision, tick.digest);
         self.bytes += tick.bytes();
-        self.bytes_after_snapshot += tick.bytes();
         self.ticks.push_back(Arc::new(tick));
     }
 
     pub fn set_snapshot(&mut self, snapshot: Batch) {
         assert_eq!(snapshot.revision, self.revision, "a new snapshot is current");
         self.snapshot = Some(Arc::new(snapshot));
-        self.bytes_after_snapshot = 0;
     }
 
-    /// The snapshot for a subscriber that has needed one since the log was at the revision `since`. One that was made
-    /// after that always serves, so that no subscriber waits for ever in a busy table.
+    /// The snapshot for a subscriber that has needed one since the log was at the revision `since`. No tick before that
+    /// may follow it: the subscriber may have drifted because of that tick. So there is at most one snapshot per tick.
     fn snapshot_for(&self, since: u64) -> Option<&Arc<Batch>> {
-        self.snapshot.as_ref().filter(|snapshot| {
-            snapshot.revision >= since || self.bytes_after_snapshot <= snapshot.bytes().max(SNAPSHOT_LAG_BYTES_MIN)
-        })
+        self.snapshot
+            .as_ref()
+            .filter(|snapshot| self.tick_after(snapshot.revision).is_none_or(|tick| tick.revision > since))
+    }
+
+    fn tick_after(&self, revision: u64) -> Option<&Arc<Batch>> {
+        self.ticks.get(self.ticks.partition_point(|tick| tick.revision <= revision))
     }
 }
 
@@ -103,16 +101,14 @@ enum Stage {
     New,
     /// The subscriber has needed a snapshot since the log was at this revision.
     WaitingForSnapshot(u64),
-    /// The subscriber is current once it has reached this revision.
-    CatchingUp(u64),
+    /// The subscriber has come with a table, which no digest has confirmed yet.
+    Unconfirmed,
     Following,
 }
 
 pub struct Cursor {
     /// None while the subscriber has no table.
     revision: Option<u64>,
-    /// The digest after the last batch that was sent.
-    digest: Option<u64>,
     stage: Stage,
     /// The batch that is being sent, and the index of its next message.
     sending: Option<(Arc<Batch>, usize)>,
@@ -121,7 +117,7 @@ pub struct Cursor {
 impl Cursor {
     /// The cursor of a subscriber that has the table as of `revision`, from any master; 0 if it has none.
     pub fn new(revision: u64) -> Self {
-        Self { revision: (revision > 0).then_some(revision), digest: None, stage: Stage::New, sending: None }
+        Self { revision: (revision > 0).then_some(revision), stage: Stage::New, sending: None }
     }
 
     /// `complete` is a revision up to which the store has no change that the log lacks.
@@ -129,15 +125,9 @@ impl Cursor {
         if let Some((batch, index)) = self.sending.take() {
             return self.send(batch, index);
         }
-        match (self.stage, self.revision.zip(self.digest)) {
-            (Stage::New, _) => {
-                self.stage = Stage::CatchingUp(log.revision);
-                return Step::Send { revision: 0, message: begin_message(log.key) };
-            }
-            (Stage::CatchingUp(target), Some((revision, digest))) if revision >= target => {
-                return self.confirm(revision, digest);
-            }
-            _ => {}
+        if let Stage::New = self.stage {
+            self.stage = Stage::Unconfirmed;
+            return Step::Send { revision: 0, message: begin_message(log.key) };
         }
         let Some(revision) = self.revision.filter(|revision| *revision >= log.floor) else {
             let since = if let Stage::WaitingForSnapshot(since) = self.stage { since } else { log.revision };
@@ -145,22 +135,17 @@ impl Cursor {
                 self.stage = Stage::WaitingForSnapshot(since);
                 return Step::NeedsSnapshot;
             };
-            self.stage = Stage::CatchingUp(since);
             return self.send(snapshot.clone(), 0);
         };
-        if let Some(tick) = log.ticks.get(log.ticks.partition_point(|tick| tick.revision <= revision)) {
+        if let Some(tick) = log.tick_after(revision) {
             return self.send(tick.clone(), 0);
         }
         // A subscriber that comes from another master may be ahead of this table, and then has another digest.
-        if matches!(self.stage, Stage::CatchingUp(_)) && revision <= complete {
-            return self.confirm(complete, log.digest);
+        if matches!(self.stage, Stage::Unconfirmed) && revision <= complete {
+            (self.stage, self.revision) = (Stage::Following, Some(complete));
+            return Step::Send { revision: complete, message: current_message(log.digest) };
         }
         Step::Idle(*self.revision.insert(revision.max(complete)))
-    }
-
-    fn confirm(&mut self, revision: u64, digest: u64) -> Step {
-        (self.stage, self.revision) = (Stage::Following, Some(revision));
-        Step::Send { revision, message: current_message(digest) }
     }
 
     fn send(&mut self, batch: Arc<Batch>, index: usize) -> Step {
@@ -169,7 +154,7 @@ impl Cursor {
             self.sending = Some((batch, index + 1));
             return Step::Send { revision: 0, message };
         }
-        (self.revision, self.digest) = (Some(batch.revision), Some(batch.digest));
+        (self.stage, self.revision) = (Stage::Following, Some(batch.revision));
         Step::Send { revision: batch.revision, message }
     }
 }

@@ -1,7 +1,7 @@
 //! The messages of a subscription to differences.
 //!
 //! ```text
-//!   Begin (key of the digest)   [snapshot]   tick ...   Current (digest)   tick ...
+//!   Begin (key of the digest)   snapshot | tick | Current (digest)   tick ...
 //!
 //!   snapshot, tick = blocks of records; the last block has the digest of the table after them
 //!   record         = name, then: deleted | the whole object | the new values of some parts
@@ -37,7 +37,7 @@ const PARTS: u8 = 2;
 pub enum Message<'a> {
     /// The first message after each subscription.
     Begin(DigestKey),
-    /// The subscriber has caught up, and its table must have this digest.
+    /// The subscriber has missed nothing, so its table must have this digest.
     Current(u64),
     /// `digest` is set in the last block.
     Block { is_snapshot: bool, digest: Option<u64>, records: Cow<'a, [u8]> },

@@ -35,13 +35,11 @@ pub struct Replica {
     kind: Kind,
     key: DigestKey,
     pub(crate) objects: BTreeMap<Name, Object>,
-    pub(crate) digest: u64,
+    digest: u64,
     staged: Option<Staged>,
     snapshots: u64,
     /// Grows with each change, even if a snapshot repairs drift at the same revision.
     version: u64,
-    /// Whether the replica has caught up after its last snapshot, which may be older than what the reader knows.
-    is_current: bool,
     /// The names that have changed since the current round began.
     changed: BTreeSet<Name>,
     /// The names that the reader has yet to take in this round, last first. None between two rounds.
@@ -59,7 +57,6 @@ impl Replica {
             staged: None,
             snapshots: 0,
             version: 0,
-            is_current: false,
             changed: BTreeSet::new(),
             round: None,
             has_listed: false,
@@ -84,7 +81,7 @@ impl Replica {
                 let add = |digest, (name, object): (&Name, _)| key.update(digest, name, None, Some(object));
                 (self.key, self.digest) = (key, self.objects.iter().fold(0, add));
             }
-            Message::Current(digest) if digest == self.digest => self.is_current = true,
+            Message::Current(digest) if digest == self.digest => {}
             Message::Current(_) => return Err(Drift::Digest),
             Message::Block { is_snapshot, digest, records } => {
                 let empty = Staged { objects: Vec::new(), digest: if is_snapshot { 0 } else { self.digest } };
@@ -127,7 +124,6 @@ impl Replica {
     fn commit(&mut self, mut staged: Staged, is_snapshot: bool, revision: u64) {
         if is_snapshot {
             self.snapshots += 1;
-            self.is_current = false;
             let listed: BTreeSet<&Name> = staged.objects.iter().map(|(name, _)| name).collect();
             let gone = self.objects.keys().filter(|name| !listed.contains(name));
             let deletions: Vec<_> = gone.map(|name| (name.clone(), None)).collect();
@@ -148,7 +144,7 @@ impl Replica {
 
     /// Whether [`Self::take_changes`] has something to return.
     pub fn has_changes(&self) -> bool {
-        self.is_current && (!self.has_listed || self.round.is_some() || !self.changed.is_empty())
+        self.snapshots > 0 && (!self.has_listed || self.round.is_some() || !self.changed.is_empty())
     }
 
     /// Takes changed objects until they have `bytes_max` bytes. The first round of calls lists all objects.

@@ -1,5 +1,7 @@
 //! The crate's integration tests. They share one binary, which compiles much faster than one for each file.
 
+mod feed;
+mod feed_client;
 mod forwarder;
 mod limits;
 mod masters;

@@ -25,6 +25,7 @@ mod module {
     #[pymodule_export]
     use crate::client::{
         completions::Completions,
+        feed::{Feed, Subscription},
         hollow::{ChangeTimes, HeldWatches, HollowNodes, Journal, StallMeter, Track, Volley},
         ownership::Ownership,
         page::Page,

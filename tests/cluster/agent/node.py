@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from knarr.agent import AgentConfig
 from knarr.agent.agent import Agent
@@ -25,6 +26,7 @@ from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Runtime
 from knarr.agent.runtime.cri import CriRuntime
 from knarr.client import Connection
+from knarr.client.feed import FeedClient
 from knarr.settings.declarations import Settings
 lazy from knarr.agent.server.handlers import StreamResponse
 
@@ -126,12 +128,18 @@ class TestNode:
         self.api.pod_cidr = "" if runtime == "hollow" else CIDR
         self.agent: Agent | None = None
         self._connection: Connection | None = None
+        self._plain_watches = patch.object(FeedClient, "has_feed", False)  # The fake has no feed.
 
     async def __aenter__(self) -> TestNode:
         self._connection = Connection((await self.api.start(),))
-        await self.start_agent()
-        if self.config.real:
-            await load_into(self.config)
+        self._plain_watches.start()
+        try:
+            await self.start_agent()
+            if self.config.real:
+                await load_into(self.config)
+        except BaseException:
+            self._plain_watches.stop()
+            raise
         return self
 
     async def start_agent(self) -> None:
@@ -166,7 +174,10 @@ class TestNode:
         unmount_below(self.config.pods_dir)
 
     async def __aexit__(self, *_: object) -> None:
-        await self.stop_agent()
+        try:
+            await self.stop_agent()
+        finally:
+            self._plain_watches.stop()
         await self.api.stop()
         await drain_and_remove(self.config)
 

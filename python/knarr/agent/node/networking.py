@@ -67,9 +67,6 @@ class Networking:
         """The cluster's pod CIDRs, including those added later."""
         return self._network.cluster_cidr
 
-    def count_nodes(self) -> int:
-        return self._network.count_nodes()
-
     def local_pod(self, uid: str) -> LocalPod | None:
         """A pod's network identity; None unless the pod has a sandbox with a network."""
         worker = self._workers.get(uid)

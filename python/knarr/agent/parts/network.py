@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from knarr.client.informer import Informer, VersionSink
 from knarr.client.resources import SERVICES
 
-from ..pods.env import LINKED_FIELDS, LinkedServices
+from ..pods.env import LinkedServices
 from .base import BaseParts
 lazy from ..images.sync import create_loaded_images
 lazy from ..node import networking
@@ -35,7 +35,7 @@ def build_network(base: BaseParts, stack: AsyncExitStack) -> NetworkParts:
     services = LinkedServices()
     if not config.real or config.proxy_kubeconfig is None:
         links = VersionSink(services.on_change)
-        watch = Informer(base.connections.own, SERVICES, links, changed_fields=LINKED_FIELDS, paced=True)
+        watch = Informer(base.connections.own, SERVICES, links, differences=True, paced=True)
         return NetworkParts(services=services, service_watch=watch)
 
     proxy = base.connections.proxy()
@@ -49,7 +49,6 @@ def build_network(base: BaseParts, stack: AsyncExitStack) -> NetworkParts:
         report=node.conflicts.report,
         report_fault=node.faults.report,
     )
-    base.connections.pods.count_nodes = network.count_nodes
     images = create_loaded_images(config, base.connections.requests, proxy, node.report_loaded_images)
     stack.push_async_callback(images.close)
     watch = network.share_services(services.on_change)

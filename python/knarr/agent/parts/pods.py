@@ -7,7 +7,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from knarr.client.informer import Informer, VersionSink
-from knarr.client.protocol import Object
 from knarr.client.resources import PODS
 from knarr.kits.tasks import Latch
 
@@ -234,14 +233,10 @@ def _admit_handlers(base: BaseParts) -> list[admission.Handler]:
 
 
 def _pod_watch(base: BaseParts, manager: PodManager) -> Informer:
-    def on_change(key: tuple[str, str], pod: Object | None) -> None:
-        base.connections.notice_pod(pod)
-        manager.on_change(key, pod)
-
     return Informer(
-        base.connections.pods,
+        base.connections.own,
         PODS,
-        VersionSink(on_change),
+        VersionSink(manager.on_change),
         field_selector=f"spec.nodeName={base.config.node_name}",
         consistent=True,  # Pods missing from the first list are removed, so a stale list would kill pods.
         paced=True,

@@ -145,7 +145,6 @@ def resource_value(pod: v1.Pod, container_name: str, selector: v1.ResourceFieldS
 
 UNCOMPRESSED_PORTS_MAX = 16
 """Longer lists of ports are kept compressed."""
-LINKED_FIELDS = ("spec.clusterIP", "spec.ports")
 
 
 def service_link_fields(service: Mapping[str, Any]) -> dict[str, Any]:

@@ -109,8 +109,8 @@ async def watch_masters(
             log.warning("the list of masters could not be saved", extra={"error": str(error)})
             on_change(masters, masters)
 
-    selector = "kubernetes.io/service-name=kubernetes"
-    await Informer(client, ENDPOINT_SLICES, ObjectSink(on_slice), namespace="default", label_selector=selector).run()
+    selector = "metadata.name=kubernetes"  # A master resumes the watch of a name without decoding any change.
+    await Informer(client, ENDPOINT_SLICES, ObjectSink(on_slice), namespace="default", field_selector=selector).run()
 
 
 def with_member_ports(ready: Sequence[str], members: Sequence[str]) -> list[str]:

@@ -11,7 +11,6 @@ from typing import Any, NamedTuple, NotRequired, TypedDict
 from knarr.network.linux.links import ip_json
 
 ANNOTATION = "knarrPodLink"
-"""The name has only letters, so that a watch can ignore the changes of other annotations."""
 VPN_FLAGS = frozenset({"NOARP", "POINTOPOINT"})
 """Such a link has no next hop: it delivers by the packet's destination, and knows only the hosts' addresses."""
 MTU_MIN, MTU_MAX = 256, 65535

@@ -8,7 +8,6 @@ from knarr.client import Client
 from knarr.client.resources import NODES
 from knarr.kits.tasks import Latch
 from knarr.network.nft import Nft
-from knarr.network.pod_routes.node_link import ANNOTATION
 from knarr.network.pod_routes.reachability import ProbeTargets
 from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT, Peer, parse_peer
 from knarr.network.pod_routes.routing import Router
@@ -19,7 +18,6 @@ from knarr.network.services import Key
 from knarr.network.values import Warn
 from knarr.network.watches import RecordEvent, Watch
 
-FIELDS = ("spec.podCIDR", "spec.podCIDRs", "status.addresses", f"metadata.annotations.{ANNOTATION}")
 HINT = f"check the link with the node's address; tunnels need the module vxlan and UDP port {VXLAN_PORT}"
 
 
@@ -45,14 +43,8 @@ class PodRoutes:
         self._guard = TunnelGuardTable(tables, bridge)
         self._cluster_cidr = cluster_cidr
         self._pending: dict[str, Peer | None] = {}
-        self._names: set[str] = set()
         self._changed = Latch()
-        self.nodes = Watch(
-            client, NODES, record, self._changed, self._put_node, self._remove_node, changed_fields=FIELDS
-        )
-
-    def count_nodes(self) -> int:
-        return len(self._names)
+        self.nodes = Watch(client, NODES, record, self._changed, self._put_node, self._remove_node, differences=True)
 
     @property
     def is_on_vpn(self) -> bool | None:
@@ -97,10 +89,8 @@ class PodRoutes:
 
     def _put_node(self, node: dict[str, Any], warn: Warn) -> None:
         self._on_node(node["metadata"]["name"], node)
-        self._names.add(node["metadata"]["name"])
         self._pending[node["metadata"]["name"]] = parse_peer(node, warn)
 
     def _remove_node(self, key: Key) -> None:
         self._on_node(key[1], None)
-        self._names.discard(key[1])
         self._pending[key[1]] = None

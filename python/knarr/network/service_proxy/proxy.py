@@ -77,7 +77,7 @@ class Proxy:
         self.applied = Latch()  # set after each round that the kernel has accepted
         self.pacer = Pacer()
         self._resume_timer = ResumeTimer(self.pacer, self.changed.set)
-        watch = partial(Watch, client, record=record, changed=self.changed)
+        watch = partial(Watch, client, record=record, changed=self.changed, differences=True)
         self.services = watch(
             SERVICES, put=state.put_service, remove=state.remove_service, pacer=Pacer(), limit=CopyLimit(service_fields)
         )

@@ -39,13 +39,15 @@ impl Drop for OwnedTask {
     }
 }
 
+type RunningTable = (Arc<SharedTable>, OwnedTask);
+
 pub struct Tables {
     machinery: Arc<Machinery>,
     metrics: Arc<FeedMetrics>,
     waves: Arc<Waves>,
     waves_task: OnceLock<OwnedTask>,
     /// Indexed by [`Kind`].
-    running: Mutex<[Option<(Arc<SharedTable>, OwnedTask)>; 3]>,
+    running: Mutex<[Option<RunningTable>; 3]>,
 }
 
 impl Tables {

@@ -121,13 +121,13 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
     let kind = &request.kind.compiled;
     match request.verb {
         Verb::Get => object_bytes > INLINE_BYTES_MAX,
-        Verb::Watch if is_cheap_resumption(machinery, info, request) => false,
+        Verb::Watch if is_cheap_resumption(machinery, request) => false,
         Verb::List | Verb::Watch => {
             let narrow = info.selected_name().is_some() || info.selected_node().is_some();
-            // A list that selects one name or one node counts as cheap only for nodes and administrators. A tenant can
-            // make such a list expensive, by creating many large objects for a single node.
+            // A list that selects one name or one node counts as cheap only for nodes, their service proxies and
+            // administrators. A tenant can make such a list expensive, by creating many large objects for one node.
             let is_system = |group: &String| group == "system:nodes" || group == knarr_authz::MASTERS;
-            !(narrow && request.user.groups.iter().any(is_system))
+            !(narrow && (request.user.groups.iter().any(is_system) || request.user.name == "system:kube-proxy"))
         }
         Verb::DeleteCollection => true,
         Verb::Create | Verb::Update | Verb::Patch | Verb::Delete => {
@@ -145,17 +145,14 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
 }
 
 /// Whether a watch starts from a revision that the hub's ring still covers, and has little to catch up on.
-fn is_cheap_resumption(machinery: &Machinery, info: &RequestInfo<'_>, request: &Request) -> bool {
+fn is_cheap_resumption(machinery: &Machinery, request: &Request) -> bool {
     let options = &request.options;
     let Ok(from @ 1..) = options.resource_version.parse() else { return false };
     let selector_bytes = options.label_selector.len() + options.field_selector.len() + options.namespaces.len();
     if options.send_initial_events == Some(true) || selector_bytes > INLINE_SELECTOR_BYTES_MAX {
         return false;
     }
-    // The hub finds the changes of one name by their keys.
-    let selects_only_name =
-        info.selected_name().is_some_and(|name| selector_bytes == "metadata.name=".len() + name.len());
-    let decodes_changes = (selector_bytes > 0 && !selects_only_name) || !options.changed_fields.is_empty();
+    let decodes_changes = selector_bytes > 0 || !options.changed_fields.is_empty();
     let changes_max = if decodes_changes { 0 } else { INLINE_CHANGES_MAX };
     machinery.hub().changes_after(request.kind.resource, Revision(from)).is_some_and(|changes| changes <= changes_max)
 }

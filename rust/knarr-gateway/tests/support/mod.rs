@@ -150,6 +150,8 @@ pub fn kinds() -> Vec<Vec<u8>> {
         kind("", "Namespace", "namespaces", false, none.clone()),
         kind("", "Node", "nodes", false, none.clone()),
         kind("", "Pod", "pods", true, pod),
+        kind("", "Service", "services", true, none.clone()),
+        kind("discovery.k8s.io", "EndpointSlice", "endpointslices", true, none.clone()),
         kind(rbac, "Role", "roles", true, none.clone()),
         kind(rbac, "RoleBinding", "rolebindings", true, none.clone()),
         kind(rbac, "ClusterRole", "clusterroles", false, none.clone()),

@@ -1,6 +1,7 @@
 //! The API client, and the caches and load generators that use it.
 
 pub(crate) mod completions;
+pub(crate) mod feed;
 pub(crate) mod hollow;
 mod login;
 mod notifier;

@@ -60,6 +60,8 @@ pub enum Outcome {
     Channel(u8, Bytes),
     Refused(ApiResponse),
     Failed(Error),
+    /// A failure that does not end a subscription. Its exception is returned, and not raised.
+    Interrupted(Error),
 }
 
 impl Outcome {
@@ -94,6 +96,9 @@ impl Outcome {
             Self::Channel(channel, data) => (channel, PyBytes::new(py, &data)).into_pyobject(py)?.into_any().unbind(),
             Self::Refused(answer) => {
                 return Err(factories.exception(py, answer.code, &answer.body, answer.retry_after)?);
+            }
+            Self::Interrupted(error) => {
+                return Self::Failed(error).into_python(py, factories).or_else(|error| Ok(error.into_value(py).into()));
             }
             Self::Failed(Error::Refused { code, body }) => return Err(factories.exception(py, code, &body, None)?),
             Self::Failed(error) => return Err(factories.exception(py, 0, error.to_string().as_bytes(), None)?),

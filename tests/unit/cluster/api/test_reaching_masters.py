@@ -130,9 +130,10 @@ async def test_a_node_records_the_latest_group(node, role, saved, seen, recorded
 async def test_the_masters_follow_their_endpoint_slice(node, monkeypatch):
     async def publish(ready, members=""):
         endpoints = [{"addresses": [f"192.0.2.{each}"], "conditions": {"ready": each in ready}} for each in "123"]
-        metadata = {"labels": {"kubernetes.io/service-name": "kubernetes"}}
-        metadata["annotations"] = {masters.MEMBERS_ANNOTATION: members}
-        api.put(ENDPOINT_SLICES, "k", "default", metadata=metadata, endpoints=endpoints, ports=[{"port": 6443}])
+        metadata = {"annotations": {masters.MEMBERS_ANNOTATION: members}}
+        api.put(
+            ENDPOINT_SLICES, "kubernetes", "default", metadata=metadata, endpoints=endpoints, ports=[{"port": 6443}]
+        )
         await asyncio.sleep(1)
 
     def disk_full(*_):
@@ -146,7 +147,7 @@ async def test_the_masters_follow_their_endpoint_slice(node, monkeypatch):
     await publish("3", "192.0.2.2:6443 192.0.2.3:7443")
     monkeypatch.setattr(masters, "write_private", disk_full)
     await publish("1")
-    api.remove(ENDPOINT_SLICES, "k", "default")
+    api.remove(ENDPOINT_SLICES, "kubernetes", "default")
     await asyncio.sleep(1)
     first, second, _ = ADDRESSES
     moved = "192.0.2.3:7443"
