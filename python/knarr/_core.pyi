@@ -524,8 +524,11 @@ class Gateway:
     def providers(self) -> list[tuple[str, int, str]]:
         """For each OIDC provider: its issuer, the number of its keys, and why the last fetch failed, or ""."""
 
-    def set_lease_interval(self, seconds: int) -> None:
-        """Tell nodes in /readyz how often to renew their Leases."""
+    def announce(self, lease_interval_seconds: int, nodes: int) -> None:
+        """Tell nodes how often to renew their Leases. The pace of their dials follows from their number."""
+
+    def set_peers(self, ca_file: str | PathLike[str], addresses: Sequence[str]) -> None:
+        """Watch these other masters, and take over their nodes if necessary. Raises OSError, ValueError."""
 
     def set_group(self, header: str) -> None:
         """Set the header `knarr-group` of /readyz: ID/RECOVERIES/FOUNDED/MEMBER. Raises ValueError."""
@@ -540,8 +543,8 @@ class Gateway:
         """The term in which this server leads; 0 if it does not. Returns as soon as the term differs from `known`, or
         after `seconds` or a `stop`."""
 
-    def drain(self) -> int:
-        """Send this server's nodes to other masters, if they are many. Returns how many are still worth waiting for."""
+    def hand_over(self) -> int:
+        """Have this server's nodes move to other masters. Returns how many are still worth waiting for."""
 
     def has_controllers(self) -> bool:
         """Whether controllers follow the leadership of this server."""
@@ -807,11 +810,19 @@ class Dns:
 
 @final
 class Forwarder:
-    """Forwards connections on this host to a master that is ready, and closes them when it must switch to another one.
+    """Keeps connections to a primary and a standby master, and forwards this host's connections to one that works.
     ca: PEM. own: ADDRESS:PORT of the master on this host, which is preferred. ca_file: where `ca` came from; it is read
-    again for each connection. Raises ValueError."""
+    again for each connection. credentials: the files of a client certificate and its key. Without those of a node or an
+    administrator, the masters do not say when to move, and must be polled. Raises ValueError."""
 
-    def __new__(cls, ca: bytes, own: str = "", ca_file: str | PathLike[str] | None = None) -> Forwarder: ...
+    def __new__(
+        cls,
+        ca: bytes,
+        own: str = "",
+        ca_file: str | PathLike[str] | None = None,
+        credentials: tuple[str | PathLike[str], str | PathLike[str]] | None = None,
+        user_agent: str = "knarr",
+    ) -> Forwarder: ...
     def serve(self, host: str, port: int) -> int:
         """Listen until the object is deleted. port 0: any free port. Returns the port. Raises OSError."""
 
@@ -821,14 +832,11 @@ class Forwarder:
     def set_serving(self, masters: Sequence[str]) -> None:
         """Set the masters that are serving, over which nodes spread their connections. Raises ValueError."""
 
-    def share_connection(self, transport: Transport) -> None:
-        """Probe the chosen master on the connection of a transport that uses this forwarder."""
+    def requests(self, like: Transport) -> Transport:
+        """A transport for requests and watches, which returns the same objects and errors as `like`."""
 
-    def request_probe(self) -> None:
-        """Probe the chosen master now."""
-
-    def record_renewal(self, transport: Transport) -> None:
-        """Record that the node has just renewed its Lease with this transport. That may replace a probe."""
+    def lease(self, like: Transport) -> Transport:
+        """The same for the node's Lease. After a request has failed, the next one goes to the other master."""
 
     def lease_interval(self) -> int | None:
         """The seconds between two renewals of a node's Lease, as the masters have last announced them."""
@@ -839,8 +847,8 @@ class Forwarder:
     def group(self) -> tuple[str, int, int] | None:
         """The newest group in which a master has been seen ready."""
 
-    def chosen(self) -> str | None:
-        """The master for new connections; None while no master responds."""
+    def masters(self) -> tuple[str | None, str | None]:
+        """The primary and the standby. Each is None while there is none."""
 
 def ask_masters(
     ca: bytes, masters: Sequence[str], seconds: float
@@ -1166,8 +1174,6 @@ class Feed:
         """Watch a collection from the revision of a list. Raises ValueError for a long path or a full feed."""
     def replicate(self, path: str, headers: list[tuple[str, str]]) -> Subscription:
         """Follow the table of the collection at `path`: the pages of a list, and then events. Raises ValueError."""
-    def reconnect(self) -> None:
-        """Resume all subscriptions in a new request, at once."""
 
 @final
 class Subscription:

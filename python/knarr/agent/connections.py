@@ -1,7 +1,7 @@
-"""The agent's two connections to the API server. Each costs a TLS handshake when the node moves to another master.
+"""The agent's two connections. On a cluster's host they lead to two masters, which the forwarder chooses.
 
-    lease     the Lease, and the forwarder's probes of the master
-    requests  all other requests, and the feed, which carries all watches
+    lease     the Lease, at the standby master
+    requests  all other requests, and the feed, which carries all watches, at the primary master
 
 The Lease has its own connection so that a renewal never waits behind the statuses of many pods, or behind a large list.
 Hollow nodes imitate all this (knarr.load.nodes).
@@ -33,6 +33,9 @@ class Connections:
     ) -> None:
         self.lease = HttpClient(connection, user_agent=USER_AGENT)
         self.requests = _FairClient(connection, share=64)
+        if forwarder is not None:
+            self.lease.transport = forwarder.lease(self.lease.transport)
+            self.requests.transport = forwarder.requests(self.requests.transport)
         self.own = FeedClient(connection, user_agent=USER_AGENT)
         self.objects = _FairClient(connection, share=8)
         for client in (self.own, self.objects):
@@ -40,8 +43,6 @@ class Connections:
         self._proxy_kubeconfig = proxy_kubeconfig
         self._proxy: HttpClient | None = None
         self._is_cluster_host = forwarder is not None
-        if forwarder is not None:
-            forwarder.share_connection(self.lease.transport)
 
     def proxy(self) -> HttpClient:
         """The service proxy's client, or the node's if the proxy has no credentials. Raises ConfigError."""

@@ -1,20 +1,17 @@
 """The agent's interface to the forwarder, which connects this host to the masters.
 
-The forwarder is in rust/knarr-gateway/src/forwarder.rs.
+The forwarder is in rust/knarr-client/src/pair.
 """
 
 from typing import Any, Protocol
 
 
 class Forwarder(Protocol):
-    def share_connection(self, transport: Any) -> None:
-        """Make the forwarder probe the chosen master over this transport's connection."""
+    def requests(self, like: Any) -> Any:
+        """A transport whose watches run at the primary master. It returns the same objects and errors as `like`."""
 
-    def request_probe(self) -> None:
-        """Probe the chosen master now."""
-
-    def record_renewal(self, transport: Any) -> None:
-        """Record that the node has just renewed its Lease with this transport. The renewal may count as a probe."""
+    def lease(self, like: Any) -> Any:
+        """A transport to the standby master. After a request has failed, the next one goes to the other master."""
 
     def lease_interval(self) -> int | None:
         """The seconds between two renewals of a node's Lease, if the masters announce them."""

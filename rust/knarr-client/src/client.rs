@@ -9,7 +9,6 @@ mod duplex;
 mod masters;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -40,8 +39,6 @@ const BROKEN_RETRIES: u32 = 3;
 const WARNINGS_MAX: usize = 100;
 /// A stream without data for this long is dead, because bookmarks arrive every minute.
 const SILENCE_MAX: Duration = Duration::from_secs(330);
-/// The response header with which a stopping master asks a node to switch to another master.
-const LEAVING: &str = "knarr-leaving";
 
 /// One request. Its path is percent-encoded and includes the query.
 #[derive(Clone, Debug)]
@@ -125,56 +122,9 @@ impl Client {
         self.with_servers(order_servers(number, self.inner.pool.servers.clone()))
     }
 
-    /// Creates a client with its own connections. The new client and this client always switch servers together.
-    #[must_use]
-    pub fn sibling(&self) -> Self {
-        self.with_pool(self.inner.pool.sibling())
-    }
-
-    /// Whether the client uses a server other than its first.
-    pub fn has_failed_over(&self) -> bool {
-        self.inner.pool.current_server() != 0
-    }
-
-    /// Switches back to the first server if it responds to `check` with success. Returns whether the client switched.
-    pub async fn try_failback(&self, check: &ApiRequest) -> bool {
-        self.try_server(0, check).await
-    }
-
-    /// Whether the last response came from a master that is about to stop and asks nodes to switch to another master.
-    pub fn is_server_leaving(&self) -> bool {
-        self.inner.pool.is_server_leaving.load(Ordering::Relaxed)
-    }
-
-    /// Sends `check` to the other servers in turn, and switches to the first one that responds with success. Returns
-    /// whether the client switched.
-    pub async fn try_other_servers(&self, check: &ApiRequest) -> bool {
-        let current = self.inner.pool.current_server();
-        for server in (0..self.inner.pool.servers.len()).filter(|server| *server != current) {
-            if self.try_server(server, check).await {
-                return true;
-            }
-        }
-        false
-    }
-
-    async fn try_server(&self, server: usize, check: &ApiRequest) -> bool {
-        let only = self.with_servers(vec![self.inner.pool.servers[server].clone()]);
-        let works = only.request(check).await.is_ok_and(|answer| answer.code < 300);
-        if works {
-            self.inner.pool.use_server(server);
-            self.inner.pool.is_server_leaving.store(false, Ordering::Relaxed);
-        }
-        works
-    }
-
     fn with_servers(&self, servers: Vec<ServerAddress>) -> Self {
-        self.with_pool(Pool::new(self.inner.pool.dialer.clone(), servers))
-    }
-
-    fn with_pool(&self, pool: Pool) -> Self {
         let Inner { credentials, headers, .. } = &*self.inner;
-        let pool = Arc::new(pool);
+        let pool = Arc::new(Pool::new(self.inner.pool.dialer.clone(), servers));
         let (credentials, headers) = (credentials.clone(), headers.clone());
         let inner = Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() });
         Self { inner, extra_headers: None, route: None }
@@ -226,7 +176,6 @@ impl Client {
             let code = response.status().as_u16();
             let retry_after = retry_after(&response);
             self.record_warnings(response.headers());
-            self.record_leaving(response.headers(), server);
             let body = match response.into_body().collect().await {
                 Ok(body) => body.to_bytes(),
                 Err(_) if call.method == Method::GET && broken < BROKEN_RETRIES => {
@@ -256,8 +205,7 @@ impl Client {
             if let Some(route) = &self.route {
                 return route.current_client(self.extra_headers.as_deref()).await?.request_head(call).await;
             }
-            let (response, guard, server) = self.send(call).await?;
-            self.record_leaving(response.headers(), server);
+            let (response, guard, _) = self.send(call).await?;
             let (head, body) = response.into_parts();
             body.collect().await.map_err(|error| Error::broken(&call.method, &call.path, &error))?;
             self.release_connection(guard);
@@ -395,11 +343,6 @@ impl Client {
             headers.append(name, value.clone());
         }
         Self { extra_headers: (!headers.is_empty()).then(|| Arc::new(headers)), ..self.clone() }
-    }
-
-    fn record_leaving(&self, headers: &HeaderMap, server: usize) {
-        let is_leaving = headers.contains_key(LEAVING) && server == self.inner.pool.current_server();
-        self.inner.pool.is_server_leaving.store(is_leaving, Ordering::Relaxed);
     }
 
     fn record_warnings(&self, headers: &HeaderMap) {

@@ -16,8 +16,8 @@ use crate::dial::{Body, Dialer, Sender};
 pub struct Pool {
     pub dialer: Dialer,
     pub servers: Vec<ServerAddress>,
-    /// The index of the server that responded last. Sibling pools share it.
-    current: Arc<AtomicUsize>,
+    /// The index of the server that responded last.
+    current: AtomicUsize,
     shared: Mutex<Vec<SharedConnection>>,
     idle: Mutex<Vec<(http1::SendRequest<Body>, Origin)>>,
     /// How often `close` was called.
@@ -26,8 +26,6 @@ pub struct Pool {
     opening: tokio::sync::Mutex<()>,
     /// The servers use HTTP/1.1, so connections cannot be shared.
     is_http1: AtomicBool,
-    /// Whether the last response came from a master that is about to stop and asks nodes to switch to another master.
-    pub is_server_leaving: AtomicBool,
     /// The number of connections opened so far.
     pub opened: watch::Sender<u64>,
 }
@@ -68,20 +66,14 @@ impl Pool {
         Self {
             dialer,
             servers,
-            current: Arc::default(),
+            current: AtomicUsize::new(0),
             shared: Mutex::default(),
             idle: Mutex::default(),
             close_count: AtomicU64::new(0),
             opening: tokio::sync::Mutex::default(),
             is_http1: AtomicBool::new(false),
-            is_server_leaving: AtomicBool::new(false),
             opened: watch::Sender::new(0),
         }
-    }
-
-    /// Creates a pool with its own connections. The new pool and this pool always switch servers together.
-    pub fn sibling(&self) -> Self {
-        Self { current: self.current.clone(), ..Self::new(self.dialer.clone(), self.servers.clone()) }
     }
 
     /// Reuses or opens a connection for one request. Fails if no server is reachable.
@@ -132,12 +124,6 @@ impl Pool {
     /// The index of the server in use.
     pub fn current_server(&self) -> usize {
         self.current.load(Ordering::Relaxed)
-    }
-
-    /// Sends new requests to this server. Running requests continue.
-    pub fn use_server(&self, server: usize) {
-        self.current.store(server, Ordering::Relaxed);
-        self.clear_connections();
     }
 
     pub fn current_origin(&self) -> Origin {

@@ -24,7 +24,6 @@ use crate::cold::ColdRoutes;
 use crate::conn::listen;
 use crate::conn::tls::ServerTls;
 use crate::definitions::DefinitionTracker;
-use crate::drain::Drain;
 use crate::feed::metrics::FeedMetrics;
 use crate::feed::tables::Tables;
 use crate::flow::{FlowControl, FlowLimits};
@@ -35,6 +34,7 @@ use crate::limits::response_budget::ResponseBudget;
 use crate::long_polls::LongPolls;
 use crate::metrics::{Metrics, write_header};
 use crate::proxy::kubelet::KubeletClient;
+use crate::standby::Standby;
 use crate::statics::StaticDocuments;
 use crate::webhooks::WebhookClient;
 use crate::wire::body::WatchMetrics;
@@ -94,7 +94,7 @@ pub struct Gateway {
     pub definitions: Arc<DefinitionTracker>,
     pub aggregator: Arc<Aggregator>,
     pub health: Health,
-    pub drain: Drain,
+    pub standby: Arc<Standby>,
     pub(crate) flow: Arc<FlowControl>,
     pub(crate) polls: LongPolls,
     pub(crate) unread: ResponseBudget,
@@ -154,6 +154,8 @@ impl Gateway {
         // Start the aggregator first, so that it sees each change before the waiters on `definitions` do.
         let aggregator = Aggregator::start(&**machinery.store())?;
         let definitions = DefinitionTracker::start(&**machinery.store());
+        let standby = Arc::<Standby>::default();
+        machinery.store().subscribe(standby.clone());
         let guard = EscalationGuard { authorizer: authorizer.clone(), machinery: Arc::downgrade(&machinery) };
         machinery.set_guard(Arc::new(guard));
         let mut keys = vec![config.signer.public_key()];
@@ -177,7 +179,7 @@ impl Gateway {
             statics: StaticDocuments::default(),
             cold: ColdRoutes::default(),
             health: Health::default(),
-            drain: Drain::default(),
+            standby,
             flow: Arc::new(flow),
             polls: LongPolls::default(),
             unread: ResponseBudget::new(config.flow.unread_bytes, config.flow.wait, config.request_timeout),
@@ -205,10 +207,11 @@ impl Gateway {
             let listener = tokio::net::TcpListener::from_std(listener)?;
             self.machinery.set_webhooks(Arc::new(WebhookClient::new(&self.machinery)));
             let revocations = self.tokens.revocations.clone();
-            let gateway = self;
+            let gateway = self.clone();
             let handler: listen::Handler =
                 Arc::new(move |peer, request| Box::pin(gateway.clone().serve_request(peer, request)));
-            listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
+            let serving = listen::serve(listener, tls, revocations, handler, stop.clone(), STOP_GRACE);
+            tokio::join!(biased; self.run_standby(stop), serving);
             Ok(())
         })
     }
@@ -230,6 +233,7 @@ impl Gateway {
         let mut out = self.metrics.render();
         self.flow.write_metrics(&mut out);
         self.login.write_metrics(&mut out);
+        self.standby.write_metrics(&mut out);
         self.feeds.write(&mut out);
         write_header(&mut out, "apiserver_longrunning_requests", "gauge", "Open watches.");
         write_sample(&mut out, "apiserver_longrunning_requests", "verb=\"WATCH\"", self.watches.open.load(Relaxed));

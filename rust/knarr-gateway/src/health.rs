@@ -1,27 +1,24 @@
 //! /livez, /readyz and /healthz, and their individual checks. /metrics/slis shows their results.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
-use http::{HeaderName, HeaderValue};
+use http::HeaderValue;
 use knarr_metrics::{Family, write_header, write_process_metrics, write_sample};
+use knarr_standby::header::{GROUP, LEASE_INTERVAL, POLL_FACTOR};
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 
+use crate::conn::listen::Peer;
 use crate::query::Query;
 use crate::wire::reply::{self, Reply, text};
 
-/// A header of /readyz that tells a forwarder by which factor to lengthen its probe interval.
-pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
-/// A header of /readyz with the master's Raft group and member id, as ID/RECOVERIES/FOUNDED/MEMBER.
-pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
-/// A header of /readyz with the seconds between two renewals of a node's Lease.
-pub const LEASE_INTERVAL: HeaderName = HeaderName::from_static("knarr-lease-interval");
-/// The largest poll factor while Leases have their usual interval.
-pub(crate) const POLL_FACTOR_USUAL_MAX: u32 = 10;
-/// The largest poll factor. It limits how long a node stays with a frozen master, which gives the node no new pods.
-pub const POLL_FACTOR_MAX: u32 = 30;
-/// The poll factor rises by one for every this many polling nodes.
-const POLLS_MAX: usize = 200;
+/// A host without a hold polls /readyz: an agent of 0.6, or one whose certificate has expired. It pauses a second longer
+/// for every this many nodes of the cluster.
+const NODES_PER_POLL_SECOND: u64 = 200;
+/// With a longer pause, an agent of 0.6 would let its renewals replace the polls, and stay at a master that stops.
+const POLL_SECONDS_MAX: u32 = 10;
 
 /// The named health checks. Each part of the server reports its own result.
 pub struct Health {
@@ -30,6 +27,10 @@ pub struct Health {
     group: RwLock<Option<HeaderValue>>,
     /// The value of [`LEASE_INTERVAL`]; 0 if no interval is announced.
     lease_interval_seconds: AtomicU32,
+    poll_seconds: AtomicU32,
+    /// Each connection on which a node polls /readyz holds a clone.
+    polling_nodes: Arc<()>,
+    changed: Notify,
 }
 
 struct Check {
@@ -54,6 +55,9 @@ impl Default for Health {
             results: Family::new(["name", "type"], CheckResults::default),
             group: RwLock::default(),
             lease_interval_seconds: AtomicU32::new(0),
+            poll_seconds: AtomicU32::new(1),
+            polling_nodes: Arc::default(),
+            changed: Notify::new(),
         }
     }
 }
@@ -75,25 +79,37 @@ impl Health {
         Ok(())
     }
 
-    /// Sets the header [`LEASE_INTERVAL`].
-    pub fn set_lease_interval(&self, seconds: u32) {
-        self.lease_interval_seconds.store(seconds, Relaxed);
+    /// Whether this master is in the group with this id.
+    pub(crate) fn is_in_group(&self, id: &str) -> bool {
+        self.group.read().as_ref().and_then(|group| group.to_str().ok()?.split('/').next()) == Some(id)
     }
 
-    /// Returns a node's poll interval in seconds, which grows with the number of nodes. If it would exceed
-    /// `POLL_FACTOR_USUAL_MAX`, the Lease interval is used instead, so that Lease renewals can replace the polls.
-    pub fn poll_factor(&self, polling_nodes: usize) -> u32 {
-        match u32::try_from(polling_nodes / POLLS_MAX + 1) {
-            Ok(factor) if factor <= POLL_FACTOR_USUAL_MAX => factor,
-            _ => self.lease_interval_seconds.load(Relaxed).clamp(POLL_FACTOR_USUAL_MAX, POLL_FACTOR_MAX),
+    /// Sets the headers [`LEASE_INTERVAL`] and [`POLL_FACTOR`].
+    pub(crate) fn announce(&self, lease_interval_seconds: u32, nodes: u64) {
+        self.lease_interval_seconds.store(lease_interval_seconds, Relaxed);
+        let poll_seconds = u32::try_from(nodes / NODES_PER_POLL_SECOND + 1).unwrap_or(u32::MAX);
+        self.poll_seconds.store(poll_seconds.min(POLL_SECONDS_MAX), Relaxed);
+    }
+
+    /// Counts the connection if a node polls /readyz on it. An agent that can have a hold asks with `?once`.
+    pub(crate) fn record_poll(&self, peer: &Peer, query: &Query<'_>) {
+        if peer.certificate.is_node() && query.get("once").is_none() {
+            peer.counted_as_node.get_or_init(|| self.polling_nodes.clone());
         }
     }
 
-    /// Tells nodes to poll less often as their number grows.
-    pub fn set_poll_factor(&self, reply: &mut Reply, polling_nodes: usize) {
-        if let factor @ 2.. = self.poll_factor(polling_nodes) {
-            reply.headers_mut().insert(POLL_FACTOR, factor.into());
-        }
+    pub(crate) fn polling_nodes(&self) -> usize {
+        Arc::strong_count(&self.polling_nodes) - 1
+    }
+
+    /// Whether the named checks pass, except for this one.
+    pub(crate) fn passes_all_but(&self, name: &str) -> bool {
+        self.checks.read().iter().all(|check| check.passed || check.name == name)
+    }
+
+    /// Waits until a check has been set. Only one task may wait.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     fn upsert_check(&self, check: Check) {
@@ -102,6 +118,7 @@ impl Health {
             Some(known) => *known = check,
             None => checks.push(check),
         }
+        self.changed.notify_one();
     }
 
     /// Serves a health path such as `/readyz` or `/readyz/NAME`; returns None for other paths. The callback `store`
@@ -116,6 +133,9 @@ impl Health {
         }
         if let seconds @ 1.. = self.lease_interval_seconds.load(Relaxed) {
             reply.headers_mut().insert(LEASE_INTERVAL, seconds.into());
+        }
+        if let seconds @ 2.. = self.poll_seconds.load(Relaxed) {
+            reply.headers_mut().insert(POLL_FACTOR, seconds.into());
         }
         Some(reply)
     }
@@ -192,21 +212,12 @@ mod tests {
 
     #[test]
     fn many_nodes_are_told_to_poll_less_often() {
-        let factor = |connections| {
-            let mut reply = text(200, "ok");
-            Health::default().set_poll_factor(&mut reply, connections);
-            reply.headers().get(POLL_FACTOR).cloned()
+        let factor = |nodes| {
+            let health = Health::default();
+            health.announce(60, nodes);
+            health.respond("/readyz", &Query::default(), |_| true)?.headers().get(POLL_FACTOR).cloned()
         };
         assert_eq!([3, 200, 900, 50_000].map(factor), [None, Some(2.into()), Some(5.into()), Some(10.into())]);
-    }
-
-    #[test]
-    fn a_longer_lease_interval_permits_rarer_polls() {
-        let health = Health::default();
-        for (interval, factors) in [(10, [1, 10, 10]), (20, [1, 10, 20]), (60, [1, 10, 30])] {
-            health.set_lease_interval(interval);
-            assert_eq!([3, 1_999, 2_000].map(|nodes| health.poll_factor(nodes)), factors);
-        }
     }
 
     #[test]

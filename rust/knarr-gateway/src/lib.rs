@@ -9,7 +9,7 @@
 //!  TLS -> authentication -> audit -> authorization -> flow control -> aggregated APIs | objects | documents | cold routes | health | the node's kubelet
 //! ```
 //! Start reading at [`gateway`], then `serve`. The agent's HTTPS server, [`node_server`], consists of the same parts.
-//! Other hosts connect through the [`forwarder`], which picks a master that is ready.
+//! [`standby`] tells nodes when to move to another master.
 
 pub mod aggregator;
 pub mod audit;
@@ -18,10 +18,8 @@ mod authz;
 pub mod cold;
 mod conn;
 pub mod definitions;
-pub mod drain;
 mod feed;
 pub mod flow;
-pub mod forwarder;
 pub mod gateway;
 pub mod health;
 mod leadership;
@@ -39,6 +37,7 @@ mod review;
 mod route;
 mod runtime_session;
 mod serve;
+pub mod standby;
 pub mod statics;
 mod task;
 mod webhooks;

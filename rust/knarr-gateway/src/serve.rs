@@ -112,7 +112,6 @@ impl Gateway {
                 audit::with_trail(trail.clone(), pin!(self.serve_with_timeout(&call, body, upgrade))).await
             }
         };
-        self.drain.process_reply(peer, &parts, &mut answer);
         if let Some(trail) = trail {
             self.audit_response(trail, sender.as_ref().map_or("", |user| &user.name), &mut answer).await;
         }
@@ -214,6 +213,9 @@ impl Gateway {
         };
         let (verdict, decided) = match if open { Ok(()) } else { self.authorize(&user, &attributes) } {
             Ok(()) => (Verdict::Allow, Ok(())),
+            Err(_) if info.path == knarr_standby::PATH && knarr_authz::node_of(&user).is_some() => {
+                (Verdict::Allow, Ok(()))
+            }
             Err(_) if self.cold.handler_authorizes(parts.method.as_str(), info) => (Verdict::LeftToHandler, Ok(())),
             Err(denied) => (Verdict::Forbid, Err(denied)),
         };
@@ -277,7 +279,7 @@ impl Gateway {
     ) -> Reply {
         let info = call.info;
         let long_running = info.verb == "watch"
-            || [leadership::PATH, knarr_feed::PATH].contains(&info.path)
+            || [leadership::PATH, knarr_feed::PATH, knarr_standby::PATH].contains(&info.path)
             || info.resource.as_ref().is_some_and(route::is_proxied);
         let limit = match timeout::parse_timeout(&call.info.query) {
             // Streams have no time limit. This call only starts a stream, and waits only for the store and the node.
@@ -306,7 +308,8 @@ impl Gateway {
         let (mut usage, mut _in_progress) = (None, None);
         match &call.client {
             Some(client) if long_running => {
-                let watching = call.info.verb == "watch" || call.info.path == knarr_feed::PATH;
+                let watching =
+                    call.info.verb == "watch" || [knarr_feed::PATH, knarr_standby::PATH].contains(&call.info.path);
                 let weight = if watching { clients::watch_weight(&call.info.query) } else { 1 };
                 usage = Some(self.clients.acquire_usage(client, &call.user, u32::from(!watching), weight)?);
             }
@@ -404,11 +407,15 @@ impl Gateway {
             if let Some(reply) = self.statics.respond(path, &call.info.query, &call.parts.headers) {
                 return reply;
             }
-            if let Some(mut reply) = self.health.respond(path, &call.info.query, |live| self.store_is_healthy(live)) {
+            if let Some(reply) = self.health.respond(path, &call.info.query, |live| self.store_is_healthy(live)) {
                 if let Some(peer) = call.peer.filter(|_| path == "/readyz") {
-                    self.health.set_poll_factor(&mut reply, self.drain.count_polling_nodes(peer));
+                    self.health.record_poll(peer, &call.info.query);
                 }
                 return reply;
+            }
+            if path == knarr_standby::PATH {
+                let held = self.serve_hold(&call.info.query, &call.user, call.peer.map(Arc::as_ref));
+                return held.unwrap_or_else(|status| reply::status(&status));
             }
             if path == leadership::PATH {
                 return Box::pin(self.serve_leadership(&call.info.query, &call.user)).await;

@@ -5,7 +5,6 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -140,15 +139,11 @@ async fn frames_of_a_dropped_subscription_do_not_reach_its_successor() {
 }
 
 #[tokio::test]
-async fn a_missed_heartbeat_calls_the_hook_and_takes_a_new_connection() {
+async fn a_missed_heartbeat_takes_a_new_connection() {
     let (feed, mut streams) = scripted_master().await;
-    let (failures, mut failed) = mpsc::unbounded_channel();
-    feed.on_failure(move |error| failures.send(error.clone()).ok().map(|()| Duration::from_secs(3600)));
     let _subscription = feed.subscribe(CONFIG_MAPS, 5, &[]).unwrap();
     let mut silent = streams.recv().await.unwrap();
     silent.send(&[Frame::Progress { revision: 0, period_ms: 10 }]);
-    assert!(matches!(failed.recv().await, Some(Error::Timeout(_))) && !feed.is_connected());
-    feed.reconnect();
     assert_eq!(streams.recv().await.unwrap().connection, silent.connection + 1);
 }
 

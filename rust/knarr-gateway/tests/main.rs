@@ -2,9 +2,9 @@
 
 mod feed;
 mod feed_client;
-mod forwarder;
 mod limits;
 mod masters;
 mod node;
 mod serve;
+mod standby;
 mod support;

@@ -9,6 +9,7 @@ import shutil
 import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -216,6 +217,23 @@ def removed_while_off(world: World, random: Random) -> None:
 def maybe(random: Random, hosts: list[Host]) -> list[Host]:
     """One of these hosts, or none."""
     return random.sample(hosts, random.choice((0, 0, 1)))
+
+
+@accident(2)
+def silent_loss(world: World, random: Random) -> None:
+    master = random.choice(world.masters)
+    how = random.choice(("frozen", "unplugged", "frozen and unplugged"))
+    world.note(f"{master.name} is {how}")
+    master.lost = True
+    with master.paused() if "frozen" in how else nullcontext():
+        if "unplugged" in how:
+            master.set_connected(False)
+        world.require_write("after the silent loss")
+        world.await_moves()
+        world.note(f"{master.name} is back")
+        if "unplugged" in how:
+            master.set_connected(True)
+    master.lost = False
 
 
 @accident(1)

@@ -33,6 +33,8 @@ from tests.support.clusters import COMMAND_SECONDS, Done
 from tests.support.polling import DEADLINE_SECONDS
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+PRIMARIES = b'knarr_standby_nodes{role="primary"}'
 INTERRUPTED = -1  # the exit code of a command that the owner did not wait for
 START_SECONDS = 30.0  # `up` may wait for another host, whose turn comes next
 CLUSTER_COMMANDS = ("get", "describe", "why", "delete", "uncordon")  # these take a kubeconfig, not a data directory
@@ -274,6 +276,26 @@ class World:
             check_one_group({master.name: group for master, group in self.serving().items()})
 
         settle(check, DEADLINE_SECONDS / 2)
+
+    def await_moves(self) -> None:
+        """Wait until each host that is not lost has its watches at a master that is not, and has renewed its Lease."""
+        names = {host.name for host in self.hosts if not host.lost}
+        masters = [master for master in self.masters if not master.lost]
+        first_seen: dict[str, str] = {}
+
+        def check() -> None:
+            leases = self.read(masters[0], LEASES)["items"]
+            renewals = {lease["metadata"]["name"]: lease["spec"]["renewTime"] for lease in leases}
+            if silent := sorted(
+                name for name in names if first_seen.setdefault(name, renewals[name]) == renewals[name]
+            ):
+                raise Violation("health", f"{', '.join(silent)} renew no Lease")
+            lines = [line for master in masters for line in self.read(master, "/metrics").splitlines()]
+            moved = sum(int(line.split()[-1]) for line in lines if line.startswith(PRIMARIES))
+            if moved < len(names):
+                raise Violation("health", f"only {moved} of {len(names)} hosts use a master that works")
+
+        settle(check)
 
     def await_not_serving(self, master: Host) -> None:
         def check() -> None:

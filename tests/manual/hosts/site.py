@@ -94,6 +94,18 @@ class Site:
             "renewed Leases", lambda: [name for name, at in renewals().items() if name in names and at == before[name]]
         )
 
+    def await_deliveries(self, names: Collection[str]) -> None:
+        """Wait until each of these nodes has reported on a new pod, and so has a watch that works."""
+        path = "/api/v1/namespaces/kube-public/pods"
+        container = {"name": "never", "image": "absent", "imagePullPolicy": "Never"}
+        for name in names:
+            spec = {"nodeName": name, "containers": [container], "automountServiceAccountToken": False}
+            self.request("POST", path, {"metadata": {"name": name}, "spec": spec})
+        wait_for(
+            "new pods", lambda: [name for name, pod in self.by_name(path).items() if "startTime" not in pod["status"]]
+        )
+        self.request("DELETE", f"{path}?gracePeriodSeconds=0")
+
     def await_routes(self) -> None:
         """Wait until each host has exactly one route for each other: direct on its own subnet, else by the tunnel."""
         ranges = {name: node["spec"]["podCIDR"] for name, node in self.by_name(NODES).items()}

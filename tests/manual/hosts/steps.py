@@ -14,12 +14,14 @@ from deploy.images import build
 from tests.manual.hosts.site import NODES, PODS, Site
 from tests.support.clusters import KNARR, run
 from tests.support.fleet import STALL_SECONDS, Fleet, all_pids, cpu_seconds, some_of, wait_for
+from tests.support.hosts import HostCluster, ip
 from tests.support.key_rotation import Caller
 from tests.support.processes import resident_bytes
 
 MASTERS = 3
 LEAVING_MAX = 10
 POLICIES = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
+ROLES = ("supervisor", "server", "controllers", "agent")
 GREETING = "hello from"
 SERVE = f'echo "{GREETING} $(hostname)"; hostname >/www/index.html; exec httpd -f -p 8080 -h /www'
 
@@ -84,10 +86,9 @@ def kill_the_leader(site: Site) -> None:
     """All other nodes must stay Ready. Then the killed master starts again."""
     fleet = site.fleet
     before = site.ready_since()
-    [name] = leaders(site)
-    [leader] = [each for each in fleet.masters if each.node == name]
-    site.master = next(each for each in fleet.masters if each is not leader)
-    for pid in [leader.pid(role) for role in ("supervisor", "server", "controllers", "agent")]:
+    leader = avoid_the_leader(site)
+    name = leader.node
+    for pid in [leader.pid(role) for role in ROLES]:
         os.kill(pid, signal.SIGKILL)
     wait_for("a new leader", lambda: [] if leaders(site) - {name} else ["a leader"])
     survivors = site.names() - {name}
@@ -97,6 +98,34 @@ def kill_the_leader(site: Site) -> None:
     site.await_renewals(site.names())
     site.check_stayed_ready(before, survivors)
     site.check_same_containers()
+
+
+def silence_the_leader(site: Site) -> None:
+    """The leader's host freezes, and its packets are dropped. All other nodes must stay Ready, and get new pods."""
+    before = site.ready_since()
+    leader = avoid_the_leader(site)
+    survivors = site.names() - {leader.node}
+    pids = [leader.pid(role) for role in ROLES]
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    drop_everything = ("priority", "1", "blackhole")
+    ip("-n", leader.namespace, "rule", "add", *drop_everything)
+    wait_for("a new leader", lambda: [] if leaders(site) - {leader.node} else ["a leader"])
+    site.await_deliveries(survivors)
+    site.await_renewals(survivors)
+    ip("-n", leader.namespace, "rule", "delete", *drop_everything)
+    for pid in pids:
+        os.kill(pid, signal.SIGCONT)
+    site.await_renewals(site.names())
+    site.check_stayed_ready(before, survivors)
+    site.check_same_containers()
+
+
+def avoid_the_leader(site: Site) -> HostCluster:
+    """Send the test's requests to a follower, and return the leader."""
+    [name] = leaders(site)
+    site.master = next(each for each in site.fleet.masters if each.node != name)
+    return next(each for each in site.fleet.masters if each.node == name)
 
 
 def leaders(site: Site) -> set[str]:
@@ -140,6 +169,7 @@ STEPS = (
     enforce_a_policy,
     search_the_logs,
     kill_the_leader,
+    silence_the_leader,
     rotate_the_keys,
     leave_at_once,
 )

@@ -14,6 +14,7 @@ from knarr.client.errors import Forbidden
 from knarr.kits.shares import TENANT
 
 SERVER = Connection(("http://127.0.0.1:1",))
+FORWARDER = Mock(lease=lambda like: like, requests=lambda like: like)
 
 
 async def settle():
@@ -54,17 +55,16 @@ async def test_the_proxy_has_its_own_connection_only_with_its_own_credentials(mo
     assert close.await_count == transports
 
 
-def test_only_the_probes_share_the_connection_of_the_lease():
-    forwarder = Mock()
-    connections = Connections(SERVER, None, forwarder)
+def test_the_forwarder_chooses_the_masters_of_the_lease_and_of_all_else():
+    lease, requests = HttpClient(SERVER).transport, HttpClient(SERVER).transport
+    connections = Connections(SERVER, None, Mock(lease=lambda _: lease, requests=lambda _: requests))
     others = {each.transport for each in (connections.own, connections.objects, connections.requests)}
-    assert len(others) == 1 and connections.lease.transport not in others
-    forwarder.share_connection.assert_called_once_with(connections.lease.transport)
+    assert others == {requests} and connections.lease.transport is lease
 
 
 def test_all_watches_share_one_feed(monkeypatch):
     monkeypatch.setattr(module, "load_kubeconfig", lambda _path: SERVER)
-    connections = Connections(SERVER, Path("proxy.conf"), Mock())
+    connections = Connections(SERVER, Path("proxy.conf"), FORWARDER)
     clients = (connections.own, connections.objects, connections.requests, connections.proxy())
     assert len({each.feed for each in clients}) == 1
 
@@ -87,7 +87,7 @@ async def test_the_proxy_uses_its_own_credentials_once_impersonation_is_refused(
 
     monkeypatch.setattr(HttpClient, "_send", send)
     monkeypatch.setattr(module, "load_kubeconfig", lambda _path: SERVER)
-    proxy = Connections(SERVER, Path("proxy.conf"), Mock()).proxy()
+    proxy = Connections(SERVER, Path("proxy.conf"), FORWARDER).proxy()
     impersonating = proxy.transport
     assert [await is_allowed(), await is_allowed()] == [refusals < 3] * 2
     assert [each is impersonating for each in used] == ([True, False, False] if refusals else [True, True])

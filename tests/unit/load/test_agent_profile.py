@@ -67,7 +67,7 @@ async def test_the_profile_has_the_watches_and_connections_of_the_agent(
         monkeypatch.setattr(f"knarr.network.{module}.reconcile", forever)
     monkeypatch.setattr("knarr.network.service_proxy.service_routes.has_route", lambda _: True)
     expected = sorted(urlsplit(path).path for path in (*AGENT_WATCHES, *AGENT_PROXY_WATCHES, *BUILT_IN))
-    forwarder = Mock(lease_interval=lambda: None)
+    forwarder = Mock(lease_interval=lambda: None, lease=lambda like: like, requests=lambda like: like)
     async with TestNode(tmp_path, "hollow", proxy_kubeconfig=tmp_path, _forwarder=forwarder) as node:
         agent: Any = node.agent
         client, proxy = agent.companion.client, agent.companion.proxy_client()

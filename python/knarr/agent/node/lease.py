@@ -10,8 +10,8 @@ import logging
 import random
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Any
 
 from knarr.client import AlreadyExists, ApiError, Conflict, HttpClient, NotFound
@@ -39,9 +39,8 @@ HOLDER_ADDRESS = "knarr.dev/address"
 STALL_SECONDS = 50.0
 """Renewals pause when the event loop has stalled this long. It equals the usual grace period of a node."""
 REQUEST_SECONDS = 10.0
-SLOW_SECONDS = 1.0
-"""A renewal that takes this long has the forwarder probe the master, whose next regular probe may be 30 s away. So
-does one that fails."""
+FIRST_RETRY_SECONDS = 0.2
+"""The pause after the first failure in a row. It is short, because the next attempt goes to another master."""
 FAILURES_MAX = 10
 """The node reports a failure after this many consecutive failed renewals."""
 
@@ -104,10 +103,9 @@ class Heartbeat:
                 log.warning("could not renew the lease", extra={"error": error})
                 if isinstance(error, ConnectionFailed):
                     await client.close()  # After a timeout, the connection may be dead but still look open.
-                if self._forwarder:
-                    self._forwarder.request_probe()
                 self._steady_interval = 0
-                failures, pause = failures + 1, RETRY_SECONDS
+                pause = RETRY_SECONDS if failures else FIRST_RETRY_SECONDS
+                failures += 1
                 if failures >= FAILURES_MAX:
                     self._problem = f"could not renew the lease: {error}"
             await asyncio.sleep(pause)
@@ -124,10 +122,7 @@ class Heartbeat:
         interval = supported_interval(announced)
         async with self.exclusively():
             began = time.monotonic()
-            with self._probing_if_slow():
-                await self._renew(client, uid, duration_for(interval))
-        if self._forwarder:
-            self._forwarder.record_renewal(client.transport)
+            await self._renew(client, uid, duration_for(interval))
         return self._next_pause(interval, time.monotonic() - began)
 
     def _next_pause(self, interval: int, request_seconds: float) -> float:
@@ -141,15 +136,6 @@ class Heartbeat:
         is_steady = interval == self._steady_interval
         self._steady_interval = interval
         return longest if is_steady else random.uniform(USUAL_INTERVAL_SECONDS, longest)
-
-    @contextmanager
-    def _probing_if_slow(self) -> Iterator[None]:
-        timer = self._forwarder and asyncio.get_running_loop().call_later(SLOW_SECONDS, self._forwarder.request_probe)
-        try:
-            yield
-        finally:
-            if timer:
-                timer.cancel()
 
     async def _renew(self, client: HttpClient, node_uid: str, duration_seconds: int) -> None:
         name = self._config.node_name

@@ -64,12 +64,14 @@ def save_addresses(config: Config, masters: Sequence[str], is_complete: bool = F
     return found
 
 
-def start_forwarder(config: Config) -> _core.Forwarder:
-    """A forwarder from this host to a working master. It runs as long as the object exists. Raises OSError."""
+def start_forwarder(config: Config, user_agent: str) -> _core.Forwarder:
+    """The agent's connections to two masters, and the forwarder. They last as long as the object. Raises OSError."""
     own = own_address(config) if config.master else ""
     authority = config.paths.pki / "ca.crt"
-    forwarder = _core.Forwarder(authority.read_bytes(), own, authority)
+    credentials = config.paths.pki / "agent.crt", config.paths.pki / "agent.key"
+    forwarder = _core.Forwarder(authority.read_bytes(), own, authority, credentials, user_agent)
     forwarder.set_masters(known_addresses(config))
+    forwarder.set_serving([])  # A saved address may belong to a host that has left the cluster since.
     if (record := group_record.read(config)) is not None:
         forwarder.set_group(*dataclasses.astuple(record.latest))
     forwarder.serve(config.forwarder_host, config.forwarder_port)

@@ -10,6 +10,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from knarr.agent import AgentConfig, AgentError, run
+from knarr.agent.pools import USER_AGENT
 from knarr.checks.directories import written_directories
 from knarr.checks.ports import HEALTHZ_PORT, agent_port
 from knarr.cluster.api import masters
@@ -75,7 +76,7 @@ def run_for_cluster(config: Config) -> None:
         | {"containerd": paths.agent / "containerd" / "containerd.log"},
     )
     settings = settings_followers.AgentSettingsFollower(config)
-    forwarder = masters.start_forwarder(config)
+    forwarder = masters.start_forwarder(config, USER_AGENT)
     agent = replace(agent, _forwarder=forwarder)
 
     def on_masters(known: Sequence[str], serving: Sequence[str]) -> None:

@@ -56,6 +56,7 @@ class GroupWatch:
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
         self._saved: GroupRecord | None = None  # None makes the next update write and sync the whole record.
         self._standing: dict[str, Any] = {}
+        self._watched_peers: list[str] = []
         self._lock_file = config.paths.store / "lock"
         self._store_inode, self._files = self._lock_inode(), store_guard.StoreFiles.of(config)
         (config.paths.store / store_guard.RESCUE_MARKER).unlink(missing_ok=True)
@@ -85,7 +86,7 @@ class GroupWatch:
         while not self._stop.wait(until_tick(seconds)):
             try:
                 check()
-            except OSError as error:  # such as too many open files
+            except (OSError, ValueError) as error:  # such as too many open files
                 log.warning("could not check this master's group", extra={"error": str(error)})
 
     def _announce_group(self) -> None:
@@ -149,6 +150,14 @@ class GroupWatch:
                 self._standing = standing
                 self._record_progress()
             self._check_files()
+            self._watch_peers()
+
+    def _watch_peers(self) -> None:
+        """Have the gateway watch the other masters, whose nodes it takes over if they fail."""
+        addresses = sorted(self._record.others(self._config.node_name).values())
+        if addresses != self._watched_peers:
+            self._gateway.set_peers(self._config.paths.pki / "ca.crt", addresses)
+            self._watched_peers = addresses
 
     def _lock_inode(self) -> int | None:
         """The inode of the store's lock file. The store keeps the file open, so the number is never reused."""

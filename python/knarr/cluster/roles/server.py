@@ -160,7 +160,7 @@ def announce_lease_interval(server: ApiServer, config: Config) -> None:
         return
     level = server.store.standing()["level"]
     seconds = node_leases.announced_interval(nodes, level, config.node_lease_interval, config.node_monitor_grace_period)
-    server.gateway.set_lease_interval(seconds)
+    server.gateway.announce(seconds, nodes)
 
 
 def notifier_state(config: Config) -> bytes:

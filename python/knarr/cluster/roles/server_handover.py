@@ -56,11 +56,11 @@ class ServerHandover:
             pass
 
     def _hand_over_nodes(self) -> None:
-        if nodes := self._gateway.drain():
+        if nodes := self._gateway.hand_over():
             log.info("handing nodes over to the other masters", extra={"nodes": nodes})
             self._report(f"handing {nodes} nodes over to the other masters")
             reported_at = time.monotonic()
-            while (left := self._gateway.drain()) and self._has_other_masters() and self._pause():
+            while (left := self._gateway.hand_over()) and self._has_other_masters() and self._pause():
                 if time.monotonic() - reported_at >= REPORT_SECONDS:
                     reported_at = time.monotonic()
                     self._report(f"nodes left to hand over: {left} of {max(left, nodes)}")

@@ -35,13 +35,10 @@ const PERIOD_FIRST: Duration = Duration::from_secs(30);
 /// waiting in the socket.
 const LAST_CHANCE: Duration = Duration::from_secs(2);
 
-type Hook = Arc<dyn Fn(&Error) -> Option<Duration> + Send + Sync>;
-
 /// What a feed's task shares with its consumers.
 pub struct Shared {
     pub state: Mutex<State>,
     client: Mutex<Client>,
-    hook: Mutex<Option<Hook>>,
     /// Notified when a subscription is added.
     added: Notify,
     reconnect: Notify,
@@ -76,7 +73,7 @@ fn explain_refusal(error: Error) -> Error {
 impl Shared {
     pub fn new(client: Client) -> Self {
         let (added, reconnect) = (Notify::new(), Notify::new());
-        Self { state: Mutex::default(), client: Mutex::new(client), hook: Mutex::default(), added, reconnect }
+        Self { state: Mutex::default(), client: Mutex::new(client), added, reconnect }
     }
 
     pub fn add(&self, target: Bytes, revision: u64, inbox: Inbox) -> Result<usize, Error> {
@@ -85,14 +82,8 @@ impl Shared {
         Ok(index)
     }
 
-    pub fn set_hook(&self, hook: Hook) {
-        *self.hook.lock() = Some(hook);
-    }
-
-    pub fn reconnect(&self, client: Option<Client>) {
-        if let Some(client) = client {
-            *self.client.lock() = client;
-        }
+    pub fn move_to(&self, client: Client) {
+        *self.client.lock() = client;
         self.reconnect.notify_one();
     }
 
@@ -121,8 +112,7 @@ impl Shared {
         }
         let is_refusal = matches!(error, Error::Refused { code: ..500, .. });
         let pause = backoff.next(if is_refusal { REFUSAL_PAUSE_MAX } else { OUTAGE_PAUSE_MAX });
-        let hook = self.hook.lock().clone();
-        sleep(hook.and_then(|hook| hook(&error)).unwrap_or(pause)).await;
+        sleep(pause).await;
     }
 
     /// Opens a stream and reads it. Returns Ok if the client has changed its connection, so that the feed should follow.

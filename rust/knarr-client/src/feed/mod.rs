@@ -15,7 +15,6 @@ mod state;
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_feed::{Changes, Kind, Replica, Target};
@@ -89,22 +88,9 @@ impl Feed {
         Ok(Subscription { feed: self.clone(), index })
     }
 
-    /// Ends the current stream or pause, and resumes all subscriptions at once, on the client's current connection.
-    pub fn reconnect(&self) {
-        self.0.shared.reconnect(None);
-    }
-
-    /// Like [`Self::reconnect`], but uses another client from now on.
+    /// Ends the current stream or pause, and resumes all subscriptions at once, with another client.
     pub fn move_to(&self, client: Client) {
-        self.0.shared.reconnect(Some(client));
-    }
-
-    /// Sets a function that is called whenever the stream breaks, misses its heartbeat ([`Error::Timeout`]), or cannot
-    /// be opened. It may return the pause before the next attempt, which [`Self::reconnect`] cuts short. With None the
-    /// feed backs off by itself. The function runs on the feed's task, so it must not block. If it holds a clone of
-    /// the feed, the feed never ends.
-    pub fn on_failure(&self, hook: impl Fn(&Error) -> Option<Duration> + Send + Sync + 'static) {
-        self.0.shared.set_hook(Arc::new(hook));
+        self.0.shared.move_to(client);
     }
 
     /// Whether a master has accepted the current stream.

@@ -32,6 +32,8 @@ pub struct Link {
     hold: watch::Receiver<Option<(Role, u32)>>,
     suspected: Arc<Notify>,
     is_refused: AtomicBool,
+    /// The host's credentials have not worked at this master, and no hold has been accepted since.
+    is_anonymous: AtomicBool,
 }
 
 /// Why a link stops reading a hold that is still open.
@@ -53,7 +55,7 @@ fn is_about_credentials(error: &Error) -> bool {
 
 impl Link {
     pub(super) fn new(target: Target, hold: watch::Receiver<Option<(Role, u32)>>, suspected: Arc<Notify>) -> Self {
-        Self { target, hold, suspected, is_refused: AtomicBool::new(false) }
+        Self { target, hold, suspected, is_refused: AtomicBool::new(false), is_anonymous: AtomicBool::new(false) }
     }
 
     /// Runs until the connection fails, or the pair drops the link.
@@ -64,8 +66,7 @@ impl Link {
             Err(error) = self.keep_holding(shared) => error,
             _ = hold.wait_for(|_| false) => return,
         };
-        let error = Error::Unreachable(error.to_string());
-        shared.update(|state, now| state.close(self.target.link, error, now));
+        shared.report_closed(self.target.link, &error);
     }
 
     async fn keep_checking(&self, shared: &Shared) -> Result<!, Error> {
@@ -95,9 +96,15 @@ impl Link {
     /// Asks `/readyz`. `anonymous` keeps the connection that is used while the host's credentials do not work.
     async fn check(&self, anonymous: &mut Option<Client>) -> Result<Readiness, Error> {
         let request = get(READYZ.to_owned());
-        anonymous.take_if(|_| !self.is_refused.load(Ordering::Relaxed));
+        anonymous.take_if(|_| !self.is_anonymous.load(Ordering::Relaxed));
         let mut response = anonymous.as_ref().unwrap_or(&self.target.client).request_head(&request).await;
-        if response.as_ref().map_or_else(is_about_credentials, |head| head.status() == StatusCode::UNAUTHORIZED) {
+        let is_rejected = match &response {
+            Ok(head) => head.status() == StatusCode::UNAUTHORIZED,
+            // A master closes the connections of a revoked certificate.
+            Err(error) => is_about_credentials(error) || matches!(error, Error::Broken(_)),
+        };
+        if is_rejected && anonymous.is_none() {
+            self.is_anonymous.store(true, Ordering::Relaxed);
             response = anonymous.insert(self.target.client.anonymous()?).request_head(&request).await;
         }
         let head = response?;
@@ -116,11 +123,14 @@ impl Link {
                 Ok(Ok(stream)) => {
                     pause = REFUSED_PAUSE.0;
                     self.is_refused.store(false, Ordering::Relaxed);
+                    self.is_anonymous.store(false, Ordering::Relaxed);
                     if let Interruption::NewCertificate = self.read(shared, open.insert(stream), &mut wanted).await? {
                         self.suspected.notify_one();
                     }
                 }
-                Err(error) if !is_about_credentials(&error) => return Err(error),
+                Err(error) if !is_about_credentials(&error) && !self.is_anonymous.load(Ordering::Relaxed) => {
+                    return Err(error);
+                }
                 Ok(Err(_)) | Err(_) => {
                     open = None;
                     self.is_refused.store(true, Ordering::Relaxed);

@@ -56,6 +56,8 @@ pub struct PairOptions {
     pub connect: Option<Connect>,
     /// Replaces the time after which a master counts as silent.
     pub silence: Option<Duration>,
+    /// Whether to log each change of masters. Tens of thousands of hollow nodes do not.
+    pub is_logged: bool,
 }
 
 /// Where one kind of request goes.
@@ -108,6 +110,7 @@ struct PairState {
 struct Shared {
     connect: Connect,
     silence: Duration,
+    is_logged: bool,
     created: Instant,
     state: Mutex<PairState>,
     routes: watch::Sender<Routes>,
@@ -143,6 +146,7 @@ impl MasterPair {
         let shared = Shared {
             connect: options.connect.unwrap_or_else(|| Arc::new(move |address, _| template.for_master(address))),
             silence: options.silence.unwrap_or(SILENCE),
+            is_logged: options.is_logged,
             created: Instant::now(),
             state: Mutex::new(state),
             routes: watch::Sender::default(),
@@ -340,6 +344,15 @@ impl Shared {
         });
     }
 
+    fn report_closed(&self, id: LinkId, error: &Error) {
+        self.update(|state, now| {
+            if self.is_logged && state.link(id).is_some_and(|link| link.group.is_some()) {
+                tracing::info!(%error, "lost the connection to a master");
+            }
+            state.close(id, Error::Unreachable(error.to_string()), now);
+        });
+    }
+
     /// Has a master checked, because a request has failed there or takes long.
     fn suspect(&self, id: LinkId) {
         if let Some(link) = self.state.lock().link(id) {
@@ -400,6 +413,9 @@ impl Shared {
         let lost: Vec<_> = state.lost_and_dropped.iter().copied().chain(state.choice.lost_link()).collect();
         let link_of = |target: &Option<Target>| target.as_ref().map(|target| target.link);
         let has_moved = watches.is_some() && link_of(&watches) != link_of(&self.routes.borrow().watches);
+        if let Some(Target { address, .. }) = watches.as_ref().filter(|_| has_moved && self.is_logged) {
+            tracing::info!(master = %address, "switching to another master");
+        }
         self.routes.send_if_modified(|routes| {
             let has_changed = has_new_connection
                 || failure.is_some()

@@ -33,9 +33,6 @@ use crate::wire::reply::Reply;
 /// Maximum number of concurrent streams on one HTTP/2 connection. client-go expects this many. The limit bounds the
 /// number of requests that one client can keep open.
 const STREAMS_MAX: u32 = 250;
-/// The stream limit for a node. It is higher, because the node's agent runs all its watches on one connection,
-/// including a watch for each ConfigMap and Secret.
-const NODE_STREAMS_MAX: u32 = 1_000;
 /// How many bytes a peer may send ahead of the reader, per stream and per connection. These windows are small, because
 /// uploads are small and there are many connections.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
@@ -100,7 +97,7 @@ pub struct Peer {
     pub turn: u32,
     pub pending_writes: PendingWrites,
     pub(crate) connection: Arc<Connection>,
-    /// Set once a node has renewed its Lease or polled /readyz on this connection.
+    /// Set once a node has polled /readyz on this connection.
     pub(crate) counted_as_node: OnceLock<Arc<()>>,
 }
 
@@ -208,7 +205,6 @@ async fn serve_connection(
         credentials.add(credential);
     }
     let h2 = session.alpn_protocol() == Some(b"h2");
-    let streams_max = if certificate.is_node() { NODE_STREAMS_MAX } else { STREAMS_MAX };
     let (turn, pending_writes) = (CONNECTION_COUNTER.fetch_add(1, Ordering::Relaxed), PendingWrites::default());
     let peer = Arc::new(Peer {
         address,
@@ -235,7 +231,7 @@ async fn serve_connection(
     if h2 {
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder
-            .max_concurrent_streams(streams_max)
+            .max_concurrent_streams(STREAMS_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_send_buf_size(SEND_BUFFER_BYTES)

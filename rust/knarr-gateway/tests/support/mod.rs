@@ -161,7 +161,7 @@ pub fn kinds() -> Vec<Vec<u8>> {
 
 /// A running gateway.
 pub struct World {
-    pub pki: Pki,
+    pub pki: Arc<Pki>,
     pub gateway: Arc<Gateway>,
     pub address: SocketAddr,
     pub tls: Arc<ServerTls>,
@@ -178,7 +178,17 @@ impl World {
     }
 
     pub fn over(store: Arc<dyn Store>, address: &str, flow: FlowLimits, request_timeout: Duration) -> Self {
-        let pki = Pki::new();
+        Self::of(Arc::new(Pki::new()), store, address, flow, request_timeout)
+    }
+
+    /// Starts one of several masters with the same CA.
+    pub fn of(
+        pki: Arc<Pki>,
+        store: Arc<dyn Store>,
+        address: &str,
+        flow: FlowLimits,
+        request_timeout: Duration,
+    ) -> Self {
         let clock = RealClock::new();
         let hub = Arc::new(Hub::new(store.clone(), clock.clone(), Limits::default()));
         let types = Arc::new(TypeTable::load(TYPES).expect("the committed table"));

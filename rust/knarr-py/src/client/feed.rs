@@ -44,11 +44,6 @@ impl Feed {
         let kind = TableKind::from_path(path).ok_or_else(|| PyValueError::new_err(format!("{path} has no table")))?;
         Ok(self.wrap(self.feed.replicate(kind, &borrow_pairs(&headers)).map_err(value_error)?, None))
     }
-
-    /// Resume all subscriptions in a new request, at once.
-    fn reconnect(&self) {
-        self.feed.reconnect();
-    }
 }
 
 impl Feed {

@@ -1,14 +1,13 @@
-//! `Forwarder`: forwards this host's connections to a working master.
+//! `Forwarder`: a host's connections to its two masters, which the agent uses directly, and other programs through a
+//! port on loopback.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use http::{HeaderValue, Method};
-use knarr_client::ApiRequest;
-use knarr_gateway::forwarder::{Forwarder as Core, Timeouts};
-use knarr_gateway::readiness::{self, Group, Readiness};
-use knarr_gateway::{listen, tls};
+use knarr_client::{Client, Config, Login, MasterPair, PairOptions};
+use knarr_gateway::{listen, readiness, tls};
+use knarr_standby::{Group, Readiness};
 use pyo3::prelude::*;
 
 use crate::client::transport::Transport;
@@ -28,54 +27,66 @@ fn parse_addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
     texts.iter().map(|text| text.parse().map_err(value_error)).collect()
 }
 
-/// The request that probes a master's readiness. The request has no timeout of its own, because a timeout would make a
-/// silent master look like a failed connection. The forwarder must tell these two cases apart.
-fn readiness_request() -> ApiRequest {
-    let any = HeaderValue::from_static("*/*");
-    ApiRequest {
-        method: Method::GET,
-        path: "/readyz".to_owned(),
-        body: bytes::Bytes::new(),
-        content_type: any.clone(),
-        accept: any,
-        timeout: Duration::MAX,
-    }
+/// Checks addresses, and writes each in its usual form.
+fn normalize(texts: &[String]) -> PyResult<Vec<String>> {
+    Ok(parse_addresses(texts)?.iter().map(SocketAddr::to_string).collect())
 }
 
-/// Forwarder(ca, own="", ca_file=None): forwards connections to a ready master. `ca` is in PEM. `own` is the
-/// ADDRESS:PORT of the master on this host. `ca_file` is the file that `ca` came from; it is read again for each
-/// connection.
+/// Forwarder(ca, own="", ca_file=None, credentials=None, user_agent="knarr"): keeps connections to two masters. `ca` is
+/// in PEM. `own` is the ADDRESS:PORT of the master on this host. `ca_file` is the file that `ca` came from; it is read
+/// again for each connection. `credentials` are the files of a client certificate and its key.
 #[pyclass(frozen, module = "knarr._core")]
-pub(crate) struct Forwarder(Core);
+pub(crate) struct Forwarder(MasterPair);
 
 #[pymethods]
 impl Forwarder {
     #[new]
-    #[pyo3(signature = (ca, own="", ca_file=None))]
-    fn new(ca: &[u8], own: &str, ca_file: Option<PathBuf>) -> PyResult<Self> {
-        let own = if own.is_empty() { None } else { Some(own.parse().map_err(value_error)?) };
-        let tls = ca_file.map_or_else(|| tls::config_with_ca(ca), |file| tls::config_with_ca_file(ca, file));
-        Ok(Self(Core::new(tls.map_err(value_error)?, own, Timeouts::default())))
+    #[pyo3(signature = (ca, own="", ca_file=None, credentials=None, user_agent="knarr"))]
+    fn new(
+        ca: Vec<u8>,
+        own: &str,
+        ca_file: Option<PathBuf>,
+        credentials: Option<(PathBuf, PathBuf)>,
+        user_agent: &str,
+    ) -> PyResult<Self> {
+        let own = if own.is_empty() { None } else { normalize(&[own.to_owned()])?.pop() };
+        // Without a CA, the client would trust those of the system.
+        tls::parse_certificates(&ca, "the CA").map_err(value_error)?;
+        let text = |path: PathBuf| path.to_string_lossy().into_owned();
+        let files = |(certificate, key)| Login::Certificate { certificate: text(certificate), key: text(key) };
+        let config = Config {
+            // The pair replaces this server with each master.
+            servers: vec!["https://localhost".to_owned()],
+            ca,
+            ca_file: ca_file.map_or_default(text),
+            login: credentials.map_or_default(files),
+            user_agent: user_agent.to_owned(),
+            ..Config::default()
+        };
+        let base = Client::new(&config).map_err(value_error)?;
+        Ok(Self(MasterPair::new(&base, PairOptions { own, is_logged: true, ..PairOptions::default() })))
     }
 
-    /// Listen and forward connections, as long as the object exists. port 0: any. Returns the port. Raises OSError.
+    /// Connect, listen and forward connections, as long as the object exists. port 0: any. Returns the port. Raises
+    /// OSError.
     fn serve(&self, host: &str, port: u16) -> PyResult<u16> {
         let listener = listen::bind(SocketAddr::new(host.parse().map_err(value_error)?, port))?;
         let port = listener.local_addr()?.port();
         let _within = runtime()?.enter();
-        self.0.serve(listener)?;
+        self.0.relay(listener)?;
+        self.0.start();
         Ok(port)
     }
 
     /// Set the list of masters, ADDRESS:PORT each.
     fn set_masters(&self, masters: Vec<String>) -> PyResult<()> {
-        self.0.set_masters(parse_addresses(&masters)?);
+        self.0.set_masters(&normalize(&masters)?);
         Ok(())
     }
 
     /// Set the masters that the cluster lists as serving.
     fn set_serving(&self, masters: Vec<String>) -> PyResult<()> {
-        self.0.set_serving(parse_addresses(&masters)?);
+        self.0.set_serving(&normalize(&masters)?);
         Ok(())
     }
 
@@ -89,31 +100,19 @@ impl Forwarder {
         self.0.group().map(to_group_fields)
     }
 
-    /// The target of new connections; None while no master responds.
-    fn chosen(&self) -> Option<String> {
-        self.0.chosen().map(|master| master.to_string())
+    /// The primary and the standby. Each is None while there is none.
+    fn masters(&self) -> (Option<String>, Option<String>) {
+        (self.0.primary().as_deref().map(str::to_owned), self.0.standby().as_deref().map(str::to_owned))
     }
 
-    /// Send the readiness probes on the connection of `transport`, which must connect through this forwarder.
-    fn share_connection(&self, transport: &Transport) {
-        let client = transport.client.clone();
-        self.0.share_connection(Box::new(move || {
-            let client = client.clone();
-            Box::pin(async move {
-                let response = client.request_head(&readiness_request()).await.ok()?;
-                Some(Readiness::from_response(&response))
-            })
-        }));
+    /// A transport for requests and watches, which returns the same objects and errors as `like`.
+    fn requests(&self, like: &Transport) -> Transport {
+        Transport { client: self.0.requests(), factories: like.factories.clone() }
     }
 
-    /// Probe the chosen master now.
-    fn request_probe(&self) {
-        self.0.request_probe();
-    }
-
-    /// Record that the node has just renewed its Lease with this transport.
-    fn record_renewal(&self, transport: &Transport) {
-        if transport.client.is_server_leaving() { self.0.request_probe() } else { self.0.record_renewal() }
+    /// The same for the node's Lease.
+    fn lease(&self, like: &Transport) -> Transport {
+        Transport { client: self.0.lease(), factories: like.factories.clone() }
     }
 
     /// The seconds between two renewals of a node's Lease, as the masters have last announced them.

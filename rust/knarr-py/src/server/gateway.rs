@@ -18,7 +18,7 @@ use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::gateway::{BODY_BYTES_MAX, REQUEST_TIMEOUT, anonymous_paths};
 use knarr_gateway::proxy::KubeletClient;
 use knarr_gateway::statics::Document;
-use knarr_gateway::tls::{ServerTls, client_config};
+use knarr_gateway::tls::{ServerTls, client_config, config_with_ca_file};
 use knarr_gateway::{Config, Gateway as Core, listen, native};
 use knarr_io::SystemClock;
 use parking_lot::Mutex;
@@ -230,9 +230,18 @@ impl Gateway {
         self.core.health.set_group(header).map_err(value_error)
     }
 
-    /// Set the response header in which /readyz tells nodes how often to renew their Leases.
-    fn set_lease_interval(&self, seconds: u32) {
-        self.core.health.set_lease_interval(seconds);
+    /// Tell nodes how often to renew their Leases. `nodes` is their number, from which the pace of their dials follows.
+    fn announce(&self, lease_interval_seconds: u32, nodes: u64) {
+        self.core.announce(lease_interval_seconds, nodes);
+    }
+
+    /// Watch these other masters, ADDRESS:PORT each. `ca_file` is read again for each connection. Raises OSError,
+    /// ValueError.
+    fn set_peers(&self, ca_file: PathBuf, addresses: Vec<String>) -> PyResult<()> {
+        let addresses = addresses.iter().map(|text| text.parse().map_err(value_error)).collect::<PyResult<_>>()?;
+        let tls = config_with_ca_file(&std::fs::read(&ca_file)?, ca_file).map_err(value_error)?;
+        self.core.standby.set_peers(tls, addresses);
+        Ok(())
     }
 
     /// Set a named check of /readyz.
@@ -257,10 +266,9 @@ impl Gateway {
         self.core.has_controllers()
     }
 
-    /// If many nodes use this server, starts moving them to other masters. Returns the number of nodes to wait for.
-    /// That number is 0 once only a few nodes are left, or the drain has timed out.
-    fn drain(&self) -> usize {
-        self.core.drain.advance(&self.core.health)
+    /// Have the nodes move to other masters. Returns the number of nodes that are still worth waiting for.
+    fn hand_over(&self) -> usize {
+        self.core.hand_over()
     }
 
     /// The revision of the latest change to a CRD or APIService since the server started. Returns as soon as that

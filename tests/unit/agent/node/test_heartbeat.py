@@ -4,7 +4,7 @@ Method: runs the renewals against an API in memory, on a clock that jumps. test_
 import asyncio
 import math
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock
 
 from knarr.agent.node import lease
 from knarr.client.errors import ConnectionFailed, ServiceUnavailable
@@ -53,22 +53,15 @@ async def test_the_lease_is_created_adopted_and_renewed(tmp_path, monkeypatch):
 
 
 @on_jumping_clock
-async def test_a_slow_renewal_has_the_master_probed_and_a_lost_one_gets_a_new_connection(tmp_path, monkeypatch):
+async def test_a_lost_renewal_is_repeated_promptly_once_and_on_a_new_connection(tmp_path, monkeypatch):
     api = MemoryApi()
-    forwarder = Mock(lease_interval=lambda: None)
     monkeypatch.setattr(lease, "HttpClient", lambda *_, **__: api)
     monkeypatch.setattr(api, "close", AsyncMock())
-    heartbeat = lease.Heartbeat(config_in(tmp_path, _forwarder=forwarder), lambda: "uid")
+    monkeypatch.setattr(api, "before", AsyncMock(side_effect=ConnectionFailed("the master is lost")))
+    heartbeat = lease.Heartbeat(config_in(tmp_path), lambda: "uid")
     heartbeat._progress_at = math.inf
 
-    async def time_out(*_):
-        await asyncio.sleep(lease.REQUEST_SECONDS)
-        raise ConnectionFailed("timed out")
-
     async with running(heartbeat._keep_renewing(SimpleNamespace(connection=None, transport=None))):
-        await asyncio.sleep(25)
-        monkeypatch.setattr(api, "before", time_out)
-        for seconds, counts in ((5.5, (0, 0)), (1, (1, 0)), (9, (2, 1))):
+        for seconds, attempts in ((0.1, 1), (0.2, 2), (1.8, 2), (0.2, 3)):
             await asyncio.sleep(seconds)
-            assert (forwarder.request_probe.call_count, api.close.await_count) == counts
-        assert forwarder.record_renewal.call_count == 3, "only the renewals that succeeded"
+            assert api.before.await_count == api.close.await_count == attempts

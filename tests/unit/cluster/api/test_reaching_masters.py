@@ -100,10 +100,10 @@ def test_the_list_of_masters_is_written_only_if_it_is_new(node):
 
 def test_the_forwarder_knows_the_masters_and_the_latest_group_before_it_serves(master, monkeypatch):
     monkeypatch.setattr(_core, "Forwarder", lambda *_: Mock())
-    known, serve = call.set_masters(ADDRESSES[:1]), call.serve("127.0.0.1", 6445)
-    assert masters.start_forwarder(master).mock_calls == [known, serve]
+    known, serve = [call.set_masters(ADDRESSES[:1]), call.set_serving([])], call.serve("127.0.0.1", 6445)
+    assert masters.start_forwarder(master, "agent").mock_calls == [*known, serve]
     group_record.write(master, GroupRecord(Group("old"), superseded_by=Group("new", 1, 5)))
-    assert masters.start_forwarder(master).mock_calls == [known, call.set_group("new", 1, 5), serve]
+    assert masters.start_forwarder(master, "agent").mock_calls == [*known, call.set_group("new", 1, 5), serve]
 
 
 @pytest.mark.parametrize(

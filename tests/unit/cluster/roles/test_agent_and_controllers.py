@@ -44,7 +44,7 @@ def edges(monkeypatch):
     monkeypatch.setattr(agent, "run", made.run)
     monkeypatch.setattr(agent, "signal", Overlay(signal, raise_signal=made.raise_signal))
     monkeypatch.setattr(agent.node_netns, "hold_claim", made.hold_claim)
-    monkeypatch.setattr(masters, "start_forwarder", lambda _config: made.forwarder)
+    monkeypatch.setattr(masters, "start_forwarder", lambda *_: made.forwarder)
     return made
 
 

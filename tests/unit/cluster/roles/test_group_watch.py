@@ -127,6 +127,7 @@ def test_changes_of_members_and_a_failed_write_are_caught_up(tmp_path, watch, mo
     store = Store(FIRST, "a")
     made = watch(config, store, idle, lambda: setattr(store, "names", "ab"))
     assert list(group_record.read(config).masters) == ["a", "b"] and not made.stop.was_set
+    made.gateway.set_peers.assert_called_once_with(config.paths.pki / "ca.crt", [B])
 
     def fill_disk():
         store.state["applied"] = 70
@@ -236,7 +237,7 @@ def test_a_hand_over_passes_the_lead_and_then_the_nodes(
     monkeypatch.setattr(server_handover, "signal", Overlay(signal, signal=handlers.__setitem__))
     monkeypatch.setattr(server_handover, "threading", SimpleNamespace(Thread=inline_thread))
     stop = Stop(*[pause] * 20)
-    server_handover.ServerHandover(store, SimpleNamespace(drain=drain), marker, stop).listen()
+    server_handover.ServerHandover(store, SimpleNamespace(hand_over=drain), marker, stop).listen()
     assert marker.read_text() == str(os.getpid())
     shown = []
     with handover.showing_progress(marker, shown.append):

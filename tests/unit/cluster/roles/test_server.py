@@ -39,7 +39,7 @@ START = [
     "watch.start",
     "keys.catch_up",
     "settings.exchange",
-    "server.gateway.set_lease_interval",
+    "server.gateway.announce",
     "server.start",
     "keys.start",
     "address.start",
@@ -96,7 +96,7 @@ def test_a_server_starts_and_stops_in_order(parts, tmp_path, supervised, setting
     serving = ["countdown.advance", *["handover.listen"] * supervised, "ready", "backups.start"]
     serving += [
         "countdown.advance",
-        "server.gateway.set_lease_interval",
+        "server.gateway.announce",
         "address.follow",
         "ipv6.follow",
         "release_memory",
@@ -114,7 +114,7 @@ def test_the_lease_interval_follows_the_feature_level_and_the_nodes(parts, tmp_p
     parts.level = 6
     parts.server.store.count_nodes = Mock(side_effect=[20_000, 20_000, OSError("stopped"), 50_000])
     parts.serve(new_master(tmp_path), lambda: setattr(parts, "level", 7), idle, idle)
-    assert [each.args[0] for each in parts.server.gateway.set_lease_interval.call_args_list] == [10, 30, 60]
+    assert [each.args[0] for each in parts.server.gateway.announce.call_args_list] == [10, 30, 60]
 
 
 def test_no_server_starts_on_a_node_or_beside_another(parts, tmp_path, monkeypatch):

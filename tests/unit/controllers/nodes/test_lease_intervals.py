@@ -48,12 +48,6 @@ class Masters(MemoryApi):
     def lease_interval(self):
         return node_leases.announced_interval(self.nodes, self.level, None, node_leases.USUAL_GRACE_SECONDS)
 
-    def request_probe(self):
-        pass
-
-    def record_renewal(self, transport):
-        pass
-
     def elect(self):
         """A new leader remembers nothing."""
         self.world.views[NAME] = bind_views(node_lifecycle.CONTROLLER, self.world.sources, None)
