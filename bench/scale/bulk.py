@@ -26,7 +26,7 @@ RANGES, RANGE_PREFIX = "100.64.0.0/10", 26
 FIRST_RANGE = IPv4Address("100.65.0.0")  # above those of the masters
 FIRST_SERVICE_ADDRESS = IPv4Address("10.96.1.0")
 FIRST_POD_ADDRESS = IPv4Address("240.192.0.0")  # far from the addresses of the pods that start later
-BATCH = 200
+BATCH = 50  # A transaction may have 1.5 MiB, and an EndpointSlice has up to 25 kB.
 
 # The stored form of an object: rust/knarr-value/src/stored.rs
 HEADER = struct.Struct("<BBIIII16s")  # format, flags, json_at, hole, fields_at, owners_at, uid

@@ -6,9 +6,11 @@ The set-up uses both cores. Afterwards the masters have one core and the harness
 import asyncio
 import json
 import os
+import re
 import signal
 import sys
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
@@ -54,6 +56,7 @@ CONCURRENT_SECRETS = 64
 # Controllers count as idle if they use less than this for several samples in a row.
 IDLE_CORES, IDLE_SAMPLES, SAMPLE_SECONDS = 0.1, 3, 1.0
 SET_UP_SECONDS_MAX = 1800
+METRICS_SECONDS = 60
 
 _began = time.monotonic()
 
@@ -161,9 +164,23 @@ async def loaded_cluster(directory: Path, setup: Setup) -> AsyncIterator[LoadedC
         elif setup.pods:
             await steps.run_step(Fill(count=setup.pods, rate=FILL_RATE))
         await wait_for_controllers(masters, SET_UP_SECONDS_MAX)
+        say(f"writes in the set-up: {_count_writes(masters)}")  # With copies, few are of workloads.
         hosts.pin(processes.with_children([os.getpid()]), harness_core)
         hosts.pin((pid for master in masters for pid in master.pids()), masters_core)
         yield LoadedCluster(list(masters), balancer, client, steps, nodes, Levels(steps.recorder))
+
+
+def _count_writes(masters: Sequence[Master]) -> dict[str, int]:
+    """The write requests for each resource since the masters started."""
+    counts: Counter[str] = Counter()
+    for master in masters:
+        with master.connect(METRICS_SECONDS) as connection:
+            metrics = connection.request("GET", "/metrics")[1].decode()
+        for labels, number in re.findall(r"^apiserver_request_total{(.*)} (\S+)", metrics, re.MULTILINE):
+            found = dict(re.findall(r'(\w+)="([^"]*)"', labels))
+            if found["verb"] in ("POST", "PUT", "PATCH", "APPLY", "DELETE"):
+                counts[found["resource"]] += int(float(number))
+    return dict(counts.most_common())
 
 
 def _scenario(setup: Setup) -> Scenario:

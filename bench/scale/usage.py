@@ -12,9 +12,11 @@ from uuid import uuid4
 
 from knarr.client.resources import ENDPOINT_SLICES, SERVICES
 from knarr.kits.objects import resource_version_of
+from knarr.kits.polling import Polls
 
 from bench.harness.isolation import BRIDGE
-from bench.scale.cluster import LoadedCluster, wait_until
+from bench.harness.results import Unavailable
+from bench.scale.cluster import LoadedCluster
 from bench.scale.hosts import LINK
 from bench.scale.runs import Row
 from tests.support import processes
@@ -108,7 +110,10 @@ class ChangingService:
 
     async def wait_for(self, revision: int) -> None:
         nodes = self._cluster.nodes
-        await wait_until("the nodes have a change", lambda: nodes.service_revisions[1] >= revision, ARRIVAL_SECONDS_MAX)
+        async for _ in Polls(ARRIVAL_SECONDS_MAX, 0.2):
+            if nodes.service_revisions[1] >= revision:
+                return
+        raise Unavailable(f"a changed endpoint has not reached the nodes within {ARRIVAL_SECONDS_MAX} s")
 
 
 async def measure(cluster: LoadedCluster) -> list[Row]:
