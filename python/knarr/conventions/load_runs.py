@@ -22,6 +22,15 @@ def run_of(item: Object) -> str:
     return run if re.fullmatch("[0-9a-f]{8}", run) else ""
 
 
+def node_prefix(run: str) -> str:
+    """The beginning of the names of a run's hollow nodes."""
+    return f"load-{run}-"
+
+
+def is_node_of_a_run(name: str) -> bool:
+    return re.fullmatch(node_prefix("[0-9a-f]{8}") + r"\d+", name) is not None
+
+
 def run_lease_name(run: str) -> str:
     return f"knarr-load-{run}"
 

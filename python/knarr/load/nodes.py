@@ -67,11 +67,6 @@ _TEST_ADDRESSES: Final = Addresses(
 """For a cluster without real pods."""
 
 
-def node_prefix(run: str) -> str:
-    """The beginning of the names of a load test's nodes."""
-    return f"load-{run}-"
-
-
 class HollowNodes:
     """A set of simulated nodes. They connect to the server of `client`, and unless they are agents, as its user."""
 

@@ -21,10 +21,9 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS
 from knarr.cluster.refusal import Refusal
 from knarr.codec import json_loads
-from knarr.conventions.load_runs import LABEL
+from knarr.conventions.load_runs import LABEL, node_prefix
 from knarr.kits.objects import at, controller_of
 from knarr.kits.polling import Polls
-from knarr.load.nodes import node_prefix
 
 _TOLERATION: Final = {"key": LABEL, "operator": "Exists"}
 _ACTIVATION_SECONDS_MAX: Final = 10.0  # Kubernetes loads new policies once a second.

@@ -21,12 +21,18 @@ from knarr.client.pages import list_objects
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import LEASES, NAMESPACES, NODES, PODS
 from knarr.cluster.refusal import Refusal
-from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, RUN_LEASE_NAMESPACE, run_of, seconds_until_expiry
+from knarr.conventions.load_runs import (
+    CLEAN_COMMAND,
+    LABEL,
+    RUN_LEASE_NAMESPACE,
+    node_prefix,
+    run_of,
+    seconds_until_expiry,
+)
 from knarr.kits import clock
 from knarr.kits.objects import at, condition, is_terminating, name_of, namespace_of
 from knarr.kits.polling import Polls
 from knarr.load.fleet import Fleet
-from knarr.load.nodes import node_prefix
 from knarr.load.placement import claim_guard_name
 from knarr.load.progress import Reporter
 from knarr.load.run_lease import RENEWAL_SECONDS, find_runs

@@ -20,7 +20,7 @@ from knarr.client.pages import list_objects
 from knarr.client.protocol import Object
 from knarr.client.resources import NAMESPACES
 from knarr.cluster.refusal import Refusal
-from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, seconds_until_expiry
+from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, node_prefix, seconds_until_expiry
 from knarr.kits import clock
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import is_terminating, name_of
@@ -32,7 +32,7 @@ from knarr.load.certificates import Issuer, SigningRequests
 from knarr.load.fleet import Agent, Fleet
 from knarr.load.host import ConnectionBudget, CpuUsage, agent_budget, connection_budget
 from knarr.load.masters import with_all_masters
-from knarr.load.nodes import Addresses, node_prefix
+from knarr.load.nodes import Addresses
 from knarr.load.progress import Progress, Reporter
 from knarr.load.remove import Removal
 from knarr.load.report import INTERRUPTED, Result

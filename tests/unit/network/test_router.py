@@ -241,6 +241,10 @@ def test_a_link_without_next_hops_needs_the_tunnel(host, flags, always, tunnels)
     assert read_link("100.64.0.1", always) == NodeLink(IPv4Network("100.64.0.0/10"), 1420, tunnels)
 
 
+def test_a_node_of_a_load_test_is_no_peer():
+    assert peer("load-0123abcd-7", "240.0.0.7", 1) == {"load-0123abcd-7": None}
+
+
 @pytest.mark.parametrize("address", ["0.0.0.0", "224.0.0.1", "240.0.0.1", "192.0.2.255"])
 def test_a_node_whose_address_is_no_hosts_gets_no_route(host, address):
     router = settled_router(HERE)

@@ -27,6 +27,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
 from typing import Any, NamedTuple
 
+from knarr.conventions.load_runs import is_node_of_a_run
 from knarr.conventions.node_address import node_addresses
 from knarr.network.family import IPV4, IPV6, Family, Network
 from knarr.network.linux import ipv6
@@ -92,7 +93,7 @@ class LocalNode(NamedTuple):
 
 
 def parse_peer(node: Mapping[str, Any], warn: Warn = ignore_warning) -> Peer | None:
-    """Parse a Node object; None if it has no IPv4 address or range."""
+    """Parse a Node object; None if it has no IPv4 address or range, or is a load test's."""
     spec = node.get("spec") or {}
     cidrs = spec.get("podCIDRs") or ([spec["podCIDR"]] if spec.get("podCIDR") else [])
     networks = parse_each(parse_network, cidrs, warn)
@@ -105,7 +106,8 @@ def parse_peer(node: Mapping[str, Any], warn: Warn = ignore_warning) -> Peer | N
     for address in parse_each(parse_address, node_addresses(node), warn):
         if isinstance(address, IPv4Address):
             peer = Peer(node["metadata"]["name"], address, ranges, link, ipv6_ranges)
-            return peer if ranges and not address.is_loopback else None
+            is_simulated = address.is_reserved and is_node_of_a_run(peer.name)
+            return peer if ranges and not address.is_loopback and not is_simulated else None
     return None
 
 
