@@ -217,7 +217,7 @@ async fn a_heartbeat_advances_idle_subscriptions_and_ends_those_without_a_right(
     let (admin, feed) = (admin(&world), Feed::new(node(&world)));
     allow(&admin, "system:node:a", &["watch"], "secrets").await;
     let from = create(&admin, SERVICES, "web", json!({})).await;
-    let pods = opened(feed.subscribe(OWN_PODS, from, &[])).await;
+    let mut pods = opened(feed.subscribe(OWN_PODS, from, &[])).await;
     let mut secrets = opened(feed.subscribe("/api/v1/secrets", from, &[])).await;
     let mut services = opened(feed.replicate(Kind::Services, &[])).await;
     assert_eq!(names(&mut services, 1).await, ["web"]);
@@ -226,6 +226,12 @@ async fn a_heartbeat_advances_idle_subscriptions_and_ends_those_without_a_right(
     assert_eq!(next(&mut secrets).await.err(), Some(403));
     until(|| pods.revision() == last && services.revision() == last).await;
     assert_eq!(metric(&world, "knarr_feed_ticks_total{resource=\"services\"}"), 0);
+
+    // Watches that reach their timeout are opened again, and the client notices nothing.
+    world.gateway.machinery.hub().end_watches();
+    create(&admin, PODS, "later", pod_with_config_map("x")).await;
+    create(&admin, SERVICES, "later", json!({})).await;
+    assert_eq!([names(&mut pods, 1).await, names(&mut services, 1).await], [["later"]; 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

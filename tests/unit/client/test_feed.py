@@ -11,10 +11,10 @@ import pytest
 from knarr import Cluster
 from knarr.agent.connections import PROXY_USER, Connections
 from knarr.client import HttpClient, Informer, load_kubeconfig
-from knarr.client.errors import ConnectionFailed, Forbidden
+from knarr.client.errors import ConnectionFailed, Forbidden, Unauthorized
 from knarr.client.feed import FeedClient
 from knarr.client.informer import ObjectSink
-from knarr.client.resources import CONFIG_MAPS, NODES, SECRETS, SERVICES
+from knarr.client.resources import CONFIG_MAPS, NODES, PODS, SECRETS, SERVICE_ACCOUNTS, SERVICES
 from knarr.kits.tasks import Latch
 from knarr.network.copy_limits import CopyLimit, service_fields
 from knarr.network.watches import TOO_LARGE, Watch
@@ -92,11 +92,11 @@ async def create(admin, resource, name, **fields):
     )
 
 
-async def allow_proxy(admin, resource):
+async def allow(admin, user, resource):
     rules = [{"verbs": ["list", "watch"], "apiGroups": [""], "resources": [resource.plural]}]
     metadata = {"name": f"test-{resource.plural}"}
     await admin.call("POST", f"{RBAC}/clusterroles", body={"metadata": metadata, "rules": rules})
-    binding = {"roleRef": {"kind": "ClusterRole", **metadata}, "subjects": [{"kind": "User", "name": PROXY_USER}]}
+    binding = {"roleRef": {"kind": "ClusterRole", **metadata}, "subjects": [{"kind": "User", "name": user}]}
     await admin.call("POST", f"{RBAC}/clusterrolebindings", body={"metadata": metadata, **binding})
 
 
@@ -134,7 +134,7 @@ async def test_informers_resume_without_a_list_and_report_a_lasting_outage(admin
 
 async def test_a_withdrawn_right_is_the_informers_error(admin, monkeypatch):
     monkeypatch.setattr("knarr.client.informer._REPORT_FAILURE_SECONDS", 0)
-    await allow_proxy(admin, SECRETS)
+    await allow(admin, PROXY_USER, SECRETS)
     client = FeedClient(admin.connection)
     client.share(FeedClient(admin.connection), [("Impersonate-User", PROXY_USER)])
     informer, events = recording(client, SECRETS)
@@ -145,8 +145,24 @@ async def test_a_withdrawn_right_is_the_informers_error(admin, monkeypatch):
     assert not events
 
 
+async def test_a_feed_ends_at_the_heartbeat_after_its_token_is_revoked(admin, monkeypatch):
+    monkeypatch.setattr("knarr.client.informer._REPORT_FAILURE_SECONDS", 0)
+    await create(admin, SERVICE_ACCOUNTS, "reader")
+    await allow(admin, "system:serviceaccount:default:test-reader", PODS)
+    issued = await admin.create(SERVICE_ACCOUNTS, {"spec": {}}, "default", name="test-reader", subresource="token")
+    connection = admin.connection.with_token(issued["status"]["token"])
+    informer = Informer(FeedClient(connection), PODS, sink := ObjectSink())
+    async with running(informer):
+        await create(
+            admin, PODS, "seen", spec={"containers": [{"name": "c", "image": "x"}], "serviceAccountName": "test-reader"}
+        )
+        await until(lambda: sink.objects)
+        await admin.delete(SERVICE_ACCOUNTS, "test-reader", "default")
+        await until(lambda: isinstance(informer.error, Unauthorized))
+
+
 async def test_the_proxy_continues_with_its_own_credentials_where_impersonation_has_ended(cluster, admin):
-    await allow_proxy(admin, CONFIG_MAPS)
+    await allow(admin, PROXY_USER, CONFIG_MAPS)
     connections = Connections(admin.connection, cluster.kubeconfig, Mock())
     proxy = connections.proxy()
     informer, events = recording(proxy, CONFIG_MAPS, field_selector="metadata.name=test-shared")

@@ -16,6 +16,7 @@ use crate::conn::listen::Peer;
 use crate::feed::tables::TableReader;
 use crate::gateway::Gateway;
 use crate::request_info::RequestInfo;
+use crate::task::detach_if_pending;
 use crate::wire::body::{ReplyBody, WatchBody};
 use crate::wire::reply::{JSON, Reply, reply};
 use crate::wire::upload::Upload;
@@ -114,7 +115,7 @@ impl Caller {
 
     /// Whether the feed's certificate or token is still valid.
     pub fn is_authenticated(self: Arc<Self>) -> BoxFuture<bool> {
-        Box::pin(async move {
+        detach_if_pending(async move {
             let headers = self.headers.iter().cloned().collect();
             let info = RequestInfo::parse(&Method::POST, knarr_feed::PATH, "");
             self.gateway.identify(&self.peer, &headers, &info).await.is_ok()
@@ -173,7 +174,7 @@ impl Caller {
 
     /// Opens a subscription to the changes after `revision`.
     pub fn open(self: Arc<Self>, target: Bytes, revision: u64) -> BoxFuture<Result<Source, Refusal>> {
-        Box::pin(async move {
+        detach_if_pending(async move {
             let target = Target::decode(&target).map_err(|error| Status::bad_request(error.to_string()))?;
             let parts = self.build_request(&target, revision)?;
             let table = check_request(&target, &request_info(&parts), revision)?;
