@@ -25,6 +25,7 @@ NATIVE = ROOT / "rust" / "knarr-gateway" / "src" / "native"
 HEALTH = ROOT / "rust" / "knarr-gateway" / "src" / "health.rs"
 LEADERSHIP = ROOT / "rust" / "knarr-gateway" / "src" / "leadership.rs"
 STANDBY = ROOT / "rust" / "knarr-standby" / "src" / "protocol.rs"
+FEED = ROOT / "rust" / "knarr-feed" / "src" / "frames.rs"
 SERVER = ROOT / "python" / "knarr" / "apiserver" / "server.py"
 NODE = ROOT / "python" / "knarr" / "agent" / "server" / "handlers.py"
 
@@ -223,11 +224,12 @@ def rows(kinds: Iterable[Kind], routes: Iterable[Route]) -> Iterator[tuple[str, 
     if 'path == "/metrics/slis"' not in HEALTH.read_text():
         raise SourceChanged(f"{HEALTH.relative_to(ROOT)} no longer answers /metrics/slis")
     other.append(Row("/metrics/slis", "GET", "Rust", gateway.format("health")))
-    for source, module in ((LEADERSHIP, "leadership"), (STANDBY, "standby/mod")):
+    own_paths = ((LEADERSHIP, "GET", "leadership"), (STANDBY, "GET", "standby/mod"), (FEED, "POST", "feed/mod"))
+    for source, method, module in own_paths:
         path = re.search(r'PATH: &str = "([^"]+)"', source.read_text())
         if path is None:
             raise SourceChanged(f"{source.relative_to(ROOT)} no longer says its path")
-        other.append(Row(path[1], "GET", "Rust", gateway.format(module)))
+        other.append(Row(path[1], method, "Rust", gateway.format(module)))
     made = gateway.format("statics") + ", made once by `apiserver/server.py`"
     other += [Row(path, "GET", "Rust", made) for path in static_paths()]
     yield "Everything else", sorted(other, key=lambda row: row.path)

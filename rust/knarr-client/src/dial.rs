@@ -3,9 +3,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -45,14 +43,12 @@ const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
 /// Maximum number of concurrent requests on one HTTP/2 connection. Further requests open another connection. Servers
 /// written in Go allow 100.
-const STREAMS_MAX: usize = 100;
-/// Replaces `STREAMS_MAX` if the server allows at least this many streams, as a master does for a node.
-const GENEROUS_STREAMS_MAX: usize = 1_000;
+pub const STREAMS_MAX: usize = 100;
 /// HTTP/2: flow control window for one response. It is large, because list responses are large.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// A connection's window is as large as all its streams' windows together, so that unread watches never block other
 /// responses.
-const CONNECTION_WINDOW_BYTES: u32 = GENEROUS_STREAMS_MAX as u32 * STREAM_WINDOW_BYTES;
+const CONNECTION_WINDOW_BYTES: u32 = STREAMS_MAX as u32 * STREAM_WINDOW_BYTES;
 /// The maximum size of a proxy's response to CONNECT.
 const PROXY_ANSWER_BYTES_MAX: usize = 8 << 10;
 
@@ -67,8 +63,7 @@ pub type Body = Either<Full<Bytes>, BoxBody<Bytes, Infallible>>;
 /// A connection that accepts requests.
 pub enum Sender {
     Http1(http1::SendRequest<Body>),
-    /// The sender, and its limit of concurrent requests. The limit can rise when the server's settings arrive.
-    Http2(http2::SendRequest<Body>, Arc<AtomicUsize>),
+    Http2(http2::SendRequest<Body>),
 }
 
 /// The settings with which a client connects to its servers.
@@ -149,7 +144,7 @@ impl Dialer {
         let (transport, multiplexed) = self.connect_stream(server, &self.multiplexed).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
         if multiplexed {
-            let (sender, mut connection) = http2::Builder::new(TokioExecutor::new())
+            let (sender, connection) = http2::Builder::new(TokioExecutor::new())
                 .timer(TokioTimer::new())
                 .keep_alive_interval(PING_INTERVAL)
                 .keep_alive_timeout(PING_TIMEOUT)
@@ -158,16 +153,9 @@ impl Dialer {
                 .handshake(TokioIo::new(transport))
                 .await
                 .map_err(failed)?;
-            let streams_max = Arc::new(AtomicUsize::new(STREAMS_MAX));
-            let allowed = streams_max.clone();
-            // This task drives the connection. Whenever a request wakes the task, the stream limit is updated. The
-            // task's result can be ignored, because a connection error also fails the running requests.
-            tokio::spawn(std::future::poll_fn(move |context| {
-                let is_generous = connection.current_max_send_streams() >= GENEROUS_STREAMS_MAX;
-                allowed.store(if is_generous { GENEROUS_STREAMS_MAX } else { STREAMS_MAX }, Ordering::Relaxed);
-                Pin::new(&mut connection).poll(context)
-            }));
-            return Ok(Sender::Http2(sender, streams_max));
+            // The task's result can be ignored, because a connection error also fails the running requests.
+            tokio::spawn(connection);
+            return Ok(Sender::Http2(sender));
         }
         let (sender, connection) = http1::handshake(TokioIo::new(transport)).await.map_err(failed)?;
         tokio::spawn(connection);

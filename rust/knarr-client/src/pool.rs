@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::Error;
 use crate::config::ServerAddress;
-use crate::dial::{Body, Dialer, Sender};
+use crate::dial::{Body, Dialer, STREAMS_MAX, Sender};
 
 /// Opens and reuses the connections to a client's servers.
 pub struct Pool {
@@ -42,7 +42,6 @@ pub struct Origin {
 struct SharedConnection {
     sender: http2::SendRequest<Body>,
     active: Arc<AtomicUsize>,
-    streams_max: Arc<AtomicUsize>,
     origin: Origin,
 }
 
@@ -138,8 +137,7 @@ impl Pool {
         let mut shared = self.shared.lock();
         let current = self.current_origin();
         shared.retain(|each| each.origin == current && !each.sender.is_closed());
-        let free =
-            shared.iter().find(|each| each.active.load(Ordering::Relaxed) < each.streams_max.load(Ordering::Relaxed));
+        let free = shared.iter().find(|each| each.active.load(Ordering::Relaxed) < STREAMS_MAX);
         if let Some(SharedConnection { sender, active, .. }) = free {
             active.fetch_add(1, Ordering::Relaxed);
             return Some(PooledConnection::Http2 {
@@ -172,12 +170,12 @@ impl Pool {
                     self.is_http1.store(true, Ordering::Relaxed);
                     return Ok(PooledConnection::Http1 { sender, origin });
                 }
-                Ok(Sender::Http2(sender, streams_max)) => {
+                Ok(Sender::Http2(sender)) => {
                     let active = Arc::new(AtomicUsize::new(1));
                     let mut shared = self.shared.lock();
                     if origin == self.current_origin() {
                         let (sender, active) = (sender.clone(), active.clone());
-                        shared.push(SharedConnection { sender, active, streams_max, origin });
+                        shared.push(SharedConnection { sender, active, origin });
                     }
                     return Ok(PooledConnection::Http2 { sender, slot: StreamSlot(active), server });
                 }
