@@ -85,6 +85,11 @@ class Delegation(Plan):
     keys: list[str] = field(default_factory=list)
 
 
+@dataclass(slots=True)
+class Postponement(Plan):
+    """A plan of a built-in controller that has not examined its key, and so does not reset the back-off."""
+
+
 def slow_start(count: int) -> list[int]:
     """Assign `count` writes to groups of 1, 2, 4, ... writes, so that an exhausted quota refuses only a few."""
     return [number.bit_length() - 1 for number in range(1, count + 1)]

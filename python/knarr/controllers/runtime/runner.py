@@ -32,7 +32,7 @@ from knarr.controllers.runtime.declare import (
 )
 from knarr.controllers.runtime.hooks import Hooks
 from knarr.controllers.runtime.metrics import Metrics
-from knarr.controllers.runtime.plan import Delegation, Event, PermanentError, Plan, Write, reference
+from knarr.controllers.runtime.plan import Delegation, Event, PermanentError, Plan, Postponement, Write, reference
 from knarr.controllers.runtime.queue import WorkerPool, WorkQueue
 from knarr.controllers.runtime.shares import NamespaceThrottle, has_namespace_keys
 from knarr.controllers.runtime.sources import METADATA_ONLY, Source
@@ -344,7 +344,8 @@ class Runner:
         if plan.executed is not None:
             plan.executed(failure)
         if failure is None:
-            self.queue.forget(key)
+            if not isinstance(plan, Postponement):
+                self.queue.forget(key)
             if status_delay is not None:
                 self.queue.add_after(key, status_delay)
             if plan.requeue_after is not None:

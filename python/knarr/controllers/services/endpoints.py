@@ -17,7 +17,7 @@ from knarr.controllers._plans import with_kind
 from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.kept import keep_state, take_state
 from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Plan, Postponement, Write
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
 from knarr.controllers.services._endpoints import (
     HEADLESS_LABEL,
@@ -127,7 +127,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if state is None or not state.pods.follows(service):
         state = _ServiceState(service)
     if seconds := state.pods.seconds_paused(now):
-        plan.requeue_after = seconds
+        plan = Postponement(requeue_after=seconds)
     else:
         state.update(views, () if state.listed else _listed_pods(views[Endpoints].get(namespace, name)))
         if write := _correction(views, state):

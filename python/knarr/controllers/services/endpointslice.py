@@ -20,7 +20,7 @@ from knarr.controllers.runtime.cached import Tracker, core_lens, from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.kept import KEPT_PODS_MIN, keep_state, take_state
 from knarr.controllers.runtime.objects import controller_reference, split
-from knarr.controllers.runtime.plan import Event, Plan, Write
+from knarr.controllers.runtime.plan import Event, Plan, Postponement, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByLabel, SelectedBy
 from knarr.controllers.services._endpoints import (
     HEADLESS_LABEL,
@@ -147,7 +147,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if state is not None and not state.pods.follows(service):
         state = None
     if state is not None and (seconds := state.pods.seconds_paused(now)):
-        plan = Plan(requeue_after=seconds)
+        plan: Plan = Postponement(requeue_after=seconds)
     else:
         state = _updated_state(views, service, state)
         plan = Plan()

@@ -15,7 +15,7 @@ from knarr.controllers.runtime import runner
 from knarr.controllers.runtime.declare import Controller, Identity, MetadataList, Question, Watch, bind_views, subscribe
 from knarr.controllers.runtime.given import empty_views
 from knarr.controllers.runtime.hooks import Hooks
-from knarr.controllers.runtime.plan import Delegation, Event, PermanentError, Plan, Write
+from knarr.controllers.runtime.plan import Delegation, Event, PermanentError, Plan, Postponement, Write
 from knarr.controllers.runtime.sources import Source
 from knarr.controllers.runtime.wakes import Itself
 
@@ -181,6 +181,13 @@ async def test_a_failed_plan_returns_at_its_deadline_but_not_within_a_second():
     bench = Bench(Plan([CREATE], requeue_after=0), outcomes=[DENIED])
     bench.runner.queue._failures["n/p"] = 20
     assert (await bench.run()).times() == [0, 1]
+
+
+@on_jumping_clock
+async def test_a_postponement_does_not_reset_the_back_off():
+    bench = Bench(Plan([CREATE]), Postponement(requeue_after=1), Plan([CREATE]), outcomes=[DENIED, DENIED])
+    bench.runner.queue._failures["n/p"] = 20
+    assert (await bench.run()).times() == [0, 60, 61, 121]
 
 
 @pytest.mark.parametrize(

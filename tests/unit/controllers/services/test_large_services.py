@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 from knarr.client.resources import ENDPOINT_SLICES, ENDPOINTS, NODES, PODS, SERVICES
 from knarr.controllers.runtime import kept
+from knarr.controllers.runtime.plan import Postponement
 from knarr.controllers.services import _slice_group, _zone_changes, endpoints, endpointslice
 
 from tests.unit.controllers.services.test_endpoints import endpoints_world, service, settle
@@ -82,7 +83,7 @@ def test_a_large_service_pauses_after_a_write_and_reads_nothing_meanwhile(contro
     with monkeypatch.context() as patch:
         patch.delattr(endpoints.ServicePods, "changes")
         plan = w.step(controller, "n/s")
-    assert not plan.writes and plan.requeue_after == pytest.approx(0.05, abs=0.01)
+    assert plan == Postponement(requeue_after=pytest.approx(0.05, abs=0.01))
     w.now -= timedelta(hours=1)
     assert len(w.step(controller, "n/s").writes) == 1, "a clock that is set back does not prolong the pause"
 
