@@ -27,8 +27,8 @@ from tests.support import processes
 CHURN = Change(rate=20, duration=3600)  # It is cancelled after the last fault.
 CALM_SECONDS = 10  # The levels must hold for this long before the next fault, and after the last.
 BASELINE_SECONDS = 10
-SETTLING_SECONDS_MAX = 300
-BALANCED_SHARE_MIN = 0.28  # of the nodes, at each of three masters
+SETTLING_SECONDS_MAX = 240
+RETURNED_SHARE_MIN = 0.9  # of the nodes that a master had before its restart
 
 
 def measure(directory: Path, setup: Setup, has_restarts: bool) -> list[Row]:
@@ -82,20 +82,22 @@ async def _wait_for_calm(cluster: LoadedCluster) -> None:
         has_late_services = steps.service_age is not None and steps.service_age.oldest > steps.service_age.limit
         return not has_late_services and not steps.starts.count_waiting(now - CALM_SECONDS)
 
-    await wait_until("the service levels hold", is_calm, SETTLING_SECONDS_MAX, interval=1)
+    if not await wait_until("the service levels hold", is_calm, SETTLING_SECONDS_MAX, interval=1):
+        overdue = steps.starts.count_waiting(time.monotonic() - CALM_SECONDS)
+        say(f"{overdue} pods are overdue; seconds with misses: {cluster.levels.misses(began)}")
 
 
 async def _restart(cluster: LoadedCluster, master: Master) -> float:
     """Returns the seconds that the commands took."""
-    began = time.monotonic()
+    began, least = time.monotonic(), RETURNED_SHARE_MIN * cluster.nodes_at(master)
     cluster.balancer.masters = [each for each in cluster.masters if each != master]
     await asyncio.to_thread(master.knarr, "down")
     say(f"{master.name} is down")
     await asyncio.to_thread(master.knarr, "up", "--detach", "--config=/dev/null")
     say(f"{master.name} is up")
     seconds = time.monotonic() - began
-    least = BALANCED_SHARE_MIN * cluster.nodes.count
     await wait_until("it has nodes again", lambda: cluster.nodes_at(master) >= least, SETTLING_SECONDS_MAX)
+    say(f"nodes at the masters: {dict(cluster.nodes.nodes_by_server)}")
     await _wait_for_standbys(cluster)
     await wait_for_controllers([master], SETTLING_SECONDS_MAX)
     await _wait_for_calm(cluster)

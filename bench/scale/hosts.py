@@ -93,9 +93,10 @@ def three_hosts(folder: Path, command: str) -> Iterator[Sequence[Master]]:
 
 @contextmanager
 def _host(number: int, folder: Path, command: str) -> Iterator[Master]:
-    # The holder answers once it is in the new namespace, and ends with this process.
-    pipe = subprocess.PIPE
-    with subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec cat"], stdin=pipe, stdout=pipe) as holder:
+    # The holder answers once it is in the new namespace, and ends with this process. It must survive Ctrl-C, because
+    # the host's processes are found by its namespace.
+    keeping, pipe = ["unshare", "--net", "sh", "-c", "echo; exec cat"], subprocess.PIPE
+    with subprocess.Popen(keeping, stdin=pipe, stdout=pipe, start_new_session=True) as holder:
         assert holder.stdout is not None
         if not holder.stdout.readline():
             raise Unavailable("cannot create a network namespace")

@@ -76,6 +76,8 @@ async def test_a_hollow_agent_sends_the_requests_of_a_real_one(tmp_path):
                 [user] = {user for user, _ in requests}
                 assert user == f"system:node:{pods[name].spec.nodeName}"
                 sent[name] = {request: count for (_, request), count in requests.items()}
+            # An agent with a pod network lists these for each new pod. One with the hollow runtime has no network.
+            assert sent["hollow"].pop("list networkpolicies") == 2
             assert sent["hollow"] | {STATUS: 0} == sent["real"] | {STATUS: 0}
             return "delete pods" in sent["real"]
 

@@ -97,6 +97,7 @@ def test_no_part_of_the_agent_has_a_client_that_the_comparison_lacks() -> None:
     package = Path(knarr.__file__).parent
     files = (file for part in ("agent", "network") for file in (package / part).rglob("*.py"))
     assert {str(file.relative_to(package)) for file in files if "HttpClient(" in file.read_text()} == {
+        "agent/connections.py",  # for the Lease
         "agent/images/peers.py",  # to other nodes
         "agent/node/lease.py",
         "network/virtual/leases.py",  # only on the candidates for a virtual address

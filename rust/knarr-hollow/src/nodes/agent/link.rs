@@ -49,14 +49,19 @@ pub struct Link {
     pub lease: Client,
     pub proxy: Client,
     pub lists_max: usize,
+    /// The connections of a pair that impersonates its node.
+    impersonating: Option<Arc<Connections>>,
 }
 
 impl Link {
-    pub fn client(&self, user: User) -> &Client {
-        match user {
-            User::Node => &self.node,
-            User::Proxy => &self.proxy,
+    pub fn client(&self, user: User) -> Client {
+        if user == User::Node {
+            return self.node.clone();
         }
+        // A request can impersonate only one user, so the proxy's must bypass a pair that impersonates the node.
+        let direct = self.impersonating.as_ref().zip(self.pair.as_ref().and_then(MasterPair::primary));
+        let direct = direct.and_then(|(connections, primary)| connections.to_master(&primary, Lane::Requests).ok());
+        direct.map_or_else(|| self.proxy.clone(), |client| client.with_headers(proxy_headers()))
     }
 }
 
@@ -110,8 +115,9 @@ impl Linker {
             let rotated = |client: Client| client.with_rotated_servers(self.sets);
             let node = node.map_or_else(|| connections.node.with_headers(as_node), rotated);
             let proxy = proxy.map_or_else(|| connections.proxy.with_headers(proxy_headers()), rotated);
-            return Link { pair: None, lease: node.clone(), node, proxy, lists_max };
+            return Link { pair: None, lease: node.clone(), node, proxy, lists_max, impersonating: None };
         };
+        let impersonating = certified.is_none().then(|| connections.clone());
         let connect = certified.is_none().then(|| -> Connect {
             Arc::new(move |address, lane| Ok(connections.to_master(address, lane)?.with_headers(as_node.clone())))
         });
@@ -120,9 +126,8 @@ impl Linker {
         pair.set_masters(masters);
         pair.start();
         let (node, lease) = (pair.requests(), pair.lease());
-        // A request can impersonate only one user, so a node without a certificate sends the proxy's lists directly.
         let proxy = if certified.is_some() { &node } else { run }.with_headers(proxy_headers());
-        Link { pair: Some(pair), node, lease, proxy, lists_max }
+        Link { pair: Some(pair), node, lease, proxy, lists_max, impersonating }
     }
 
     /// The last group's connections if it has room, or else those of a new group of this size. None is opened yet.

@@ -190,7 +190,7 @@ pub async fn list(agent: &Arc<Agent>, path: &str, user: User, sink: &mut impl Si
     let mut query = if is_consistent { "limit=500" } else { "limit=500&resourceVersion=0" }.to_owned();
     loop {
         let call = json_call(Method::GET, with_query(path, &query), String::new(), OPEN_TIMEOUT);
-        let page = send(agent.link.client(user), &call).await?.body;
+        let page = send(&agent.link.client(user), &call).await?.body;
         let unreadable = || RequestFailure { code: 0, body: format!("GET {path}: the response is not a list").into() };
         let (revision, next) = parse_head(&page).ok_or_else(unreadable)?;
         sink.on_page(agent, &page, revision);
@@ -213,7 +213,7 @@ async fn watch(
 ) -> Result<(), RequestFailure> {
     let agent = counted.agent.clone();
     let call = json_call(Method::GET, watch_path(path, *revision), String::new(), OPEN_TIMEOUT);
-    let mut stream = open_stream(agent.link.client(user), &call).await?;
+    let mut stream = open_stream(&agent.link.client(user), &call).await?;
     let opened = Instant::now();
     counted.set_open(true);
     sink.on_revision(&agent, *revision);

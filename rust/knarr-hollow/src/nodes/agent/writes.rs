@@ -1,8 +1,8 @@
-//! What an agent sends for a pod. `tests/cluster/load/test_requests.py` compares this with the real agent.
+//! What an agent sends for a pod. `tests/cluster/agent/test_hollow_requests.py` compares this with the real agent.
 //!
 //! ```text
-//!   start    a token; after half a second, the status ContainerCreating; three Events for each container;
-//!            the status Running; and with a readiness probe, the status Ready
+//!   start    a token; a list of the namespace's NetworkPolicies; after half a second, the status ContainerCreating;
+//!            three Events for each container; the status Running; and with a readiness probe, the status Ready
 //!   end      the final status
 //!   deletion an Event for each container; the final status; the deletion without a grace period
 //! ```
@@ -16,6 +16,7 @@ use knarr_client::ApiRequest;
 use serde_json::{Value, json};
 
 use super::Agent;
+use super::link::User;
 use crate::nodes::TIMEOUT;
 use crate::nodes::pod::{Container, Pod, Step};
 use crate::nodes::pods::{deletion, status_patch};
@@ -197,7 +198,7 @@ pub async fn run(agent: Arc<Agent>, pod: PodPlan, step: Step) {
             }
             writer.report(State::Ended(code)).await;
         }
-        Step::Delete => writer.write(&deletion(&writer.pod.path(), &writer.pod.uid), false).await,
+        Step::Delete => writer.write(&deletion(&writer.pod.path(), &writer.pod.uid)).await,
     }
 }
 
@@ -220,7 +221,11 @@ impl Writer {
         self.agent.wait_until_listed(Some(self.pod.uid_hash)).await;
         for token in &self.pod.tokens {
             // Kubernetes refuses the token until its authorizer has seen the pod's binding.
-            self.write(&token.request(), true).await;
+            self.send_as(User::Node, &token.request(), true).await;
+        }
+        if self.agent.feed.is_some() {
+            let path = format!("/apis/networking.k8s.io/v1/namespaces/{}/networkpolicies", self.pod.namespace);
+            self.send_as(User::Proxy, &json_call(Method::GET, path, String::new(), TIMEOUT), false).await;
         }
         let started = clock.sleep(pod_start);
         if pod_start >= PROGRESS_DELAY {
@@ -244,14 +249,18 @@ impl Writer {
     }
 
     async fn patch_status(&self, status: &Value) {
-        self.write(&status_patch(&format!("{}/status", self.pod.path()), &self.pod.uid, status), false).await;
+        self.write(&status_patch(&format!("{}/status", self.pod.path()), &self.pod.uid, status)).await;
     }
 
-    /// Sends a write, and repeats it while the server is unavailable.
-    async fn write(&self, call: &ApiRequest, repeats_forbidden: bool) {
+    async fn write(&self, call: &ApiRequest) {
+        self.send_as(User::Node, call, false).await;
+    }
+
+    /// Sends a request, and repeats it while the server is unavailable.
+    async fn send_as(&self, user: User, call: &ApiRequest, repeats_forbidden: bool) {
         let mut pause = RETRY_PAUSES.0;
         loop {
-            let failure = match send(self.agent.requests(), call).await {
+            let failure = match send(&self.agent.link.client(user), call).await {
                 // The pod is gone, or was replaced.
                 Ok(_) | Err(RequestFailure { code: 404 | 409, .. }) => return,
                 Err(failure) => failure,
