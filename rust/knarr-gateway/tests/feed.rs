@@ -152,6 +152,7 @@ async fn each_subscription_is_authorized_and_a_refusal_ends_only_that_one() {
         ("/api/v1/services", from, &[("authorization", "Bearer x")], 400),
         ("/api/v1/nodes/a", from, &[], 400),
         (PATH, from, &[], 400),
+        (&format!("/api/v1/services?unknown={}", "x".repeat(4_000)), from, &[], 400),
         ("https://localhost/api/v1/services", from, &[], 400),
     ] {
         assert_eq!(refusal(feed.subscribe(path, revision, headers)).await, code, "{path}");
@@ -338,6 +339,21 @@ async fn a_pod_overtakes_a_large_object() {
         }
     }
     assert!(matches!(completed[..], [(2, 0..=1), (1, 54)]), "{completed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_that_a_pod_has_hurried_arrive_once_each() {
+    let world = world();
+    let (admin, feed) = (admin(&world), Feed::new(node(&world)));
+    let from = create(&admin, SERVICES, "first", json!({})).await;
+    let mut pods = opened(feed.subscribe(OWN_PODS, from, &[])).await;
+    let mut services = opened(feed.replicate(Kind::Services, &[])).await;
+    assert_eq!(names(&mut services, 1).await, ["first"]);
+    for name in ["a", "b", "c"] {
+        create(&admin, SERVICES, name, json!({})).await;
+        create(&admin, PODS, name, pod_with_config_map("x")).await;
+        assert_eq!([names(&mut pods, 1).await, names(&mut services, 1).await], [[name]; 2]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,7 +23,7 @@ use crate::{ApiRequest, Client, Error};
 const PAUSE_FIRST: Duration = Duration::from_millis(200);
 /// The longest pause while no master is available. It is short, because new pods wait for the feed.
 const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The longest pause after a master has refused the feed or a subscription.
+/// The longest pause after a master has refused the feed, or a replica has drifted.
 const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long a master may take to accept a feed. One that has just got thousands of nodes is slow.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -195,11 +195,13 @@ impl Shared {
             if retry_at.take_if(|at| *at <= now).is_some() {
                 state.retry_waiting();
                 last_retry = now;
-            } else if state.has_waiting && retry_at.is_none() {
+            } else if state.has_waiting && (retry_at.is_none() || state.is_retry_urgent) {
                 if now - last_retry > REFUSAL_PAUSE_MAX {
                     retries = Backoff::FIRST;
                 }
-                retry_at = Some(now + retries.next(REFUSAL_PAUSE_MAX));
+                let is_urgent = std::mem::take(&mut state.is_retry_urgent);
+                let at = now + retries.next(if is_urgent { OUTAGE_PAUSE_MAX } else { REFUSAL_PAUSE_MAX });
+                retry_at = Some(retry_at.map_or(at, |earlier| at.min(earlier)));
             }
         }
     }

@@ -205,6 +205,8 @@ pub struct State {
     has_unsent: bool,
     /// Whether a subscription waits to be tried again.
     pub has_waiting: bool,
+    /// Whether a master has newly turned a subscription away for now. It may be that of the pods, so it is retried soon.
+    pub is_retry_urgent: bool,
     /// The waker of the request's body.
     writer: Option<Waker>,
 }
@@ -369,7 +371,7 @@ impl State {
         if matches!(code, 429 | 500..) {
             slot.leave_stream(Phase::Waiting);
             slot.interrupt(Error::Refused { code, body: status.to_vec() });
-            self.has_waiting = true;
+            (self.has_waiting, self.is_retry_urgent) = (true, true);
         } else {
             slot.leave_stream(Phase::Refused);
             let refusal = ApiResponse { code, retry_after: None, body: Bytes::copy_from_slice(status) };

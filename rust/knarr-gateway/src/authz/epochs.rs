@@ -6,46 +6,86 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use foldhash::fast::FixedState;
 
-/// The number of counters that all nodes share. A node whose counter another node advances only repeats a check.
+/// The number of counters that all causes share. If two causes have the same counter, a check is only repeated.
 const STRIPES: usize = 1 << 16;
 
-/// Counts the changes that can withdraw rights. Advance a counter *after* the authorizer has learned of the change.
-pub struct Epochs {
-    all: AtomicU32,
-    nodes: Box<[AtomicU32]>,
+/// Something whose change can withdraw rights. A tenant's changes concern only the subscriptions that depend on them.
+#[derive(Clone, Copy, Hash)]
+pub enum Cause<'a> {
+    /// The pods of this node.
+    Node(&'a str),
+    /// The roles and bindings of this namespace, or with "" of the cluster.
+    Roles(&'a str),
+    /// PersistentVolumes and their claims, which give a node the Secrets of its CSI volumes.
+    Volumes,
 }
 
-/// The counter of one user.
+impl Cause<'_> {
+    fn stripe(self) -> u16 {
+        FixedState::default().hash_one(self) as u16
+    }
+}
+
+/// The counters on which one subscription's rights depend.
 #[derive(Clone, Copy)]
-pub struct Stripe(u16);
+pub struct Dependencies([u16; 4]);
 
-impl Stripe {
-    pub fn of_user(name: &str) -> Self {
-        Self::of_node(name.strip_prefix("system:node:").unwrap_or_default())
-    }
-
-    fn of_node(name: &str) -> Self {
-        Self(FixedState::default().hash_one(name) as u16)
+impl Dependencies {
+    /// For a request of this user, after impersonation. `namespace` is empty for all namespaces.
+    pub fn of(user: &str, resource: &str, namespace: &str) -> Self {
+        let cluster = Cause::Roles("");
+        let account = user.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
+        let of_user = match (user.strip_prefix("system:node:"), account) {
+            (Some(node), _) => Cause::Node(node),
+            // A role in the account's namespace may be what allows its impersonation.
+            (_, Some((namespace, _))) => Cause::Roles(namespace),
+            _ => cluster,
+        };
+        let of_resource = if resource == "secrets" { Cause::Volumes } else { cluster };
+        Self([cluster, Cause::Roles(namespace), of_user, of_resource].map(Cause::stripe))
     }
 }
+
+/// Counts the changes that can withdraw rights.
+pub struct Epochs(Box<[AtomicU32]>);
 
 impl Default for Epochs {
     fn default() -> Self {
-        Self { all: AtomicU32::new(0), nodes: (0..STRIPES).map(|_| AtomicU32::new(0)).collect() }
+        Self((0..STRIPES).map(|_| AtomicU32::new(0)).collect())
     }
 }
 
 impl Epochs {
-    pub fn advance_all(&self) {
-        self.all.fetch_add(1, Ordering::Release);
+    /// Records a change. Call it *after* the authorizer has learned of the change.
+    pub fn advance(&self, cause: Cause<'_>) {
+        self.0[usize::from(cause.stripe())].fetch_add(1, Ordering::Release);
     }
 
-    pub fn advance_node(&self, name: &str) {
-        self.nodes[usize::from(Stripe::of_node(name).0)].fetch_add(1, Ordering::Release);
+    /// A number that changes whenever the rights may have changed. Read it *before* authorizing.
+    pub fn current(&self, dependencies: Dependencies) -> u32 {
+        let counts = dependencies.0.map(|stripe| self.0[usize::from(stripe)].load(Ordering::Acquire));
+        counts.into_iter().fold(0, u32::wrapping_add)
     }
+}
 
-    /// A number that changes whenever the user's rights may have changed. Read it *before* authorizing.
-    pub fn current(&self, stripe: Stripe) -> u32 {
-        self.all.load(Ordering::Acquire).wrapping_add(self.nodes[usize::from(stripe.0)].load(Ordering::Acquire))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_concerns_only_the_subscriptions_that_depend_on_it() {
+        let subscriptions = [
+            Dependencies::of("system:kube-proxy", "services", ""),
+            Dependencies::of("system:node:a", "configmaps", "shop"),
+            Dependencies::of("system:node:b", "secrets", "bank"),
+            Dependencies::of("system:serviceaccount:shop:x", "pods", ""),
+        ];
+        let concerned = |cause| {
+            let epochs = Epochs::default();
+            epochs.advance(cause);
+            subscriptions.map(|each| u8::from(epochs.current(each) > 0))
+        };
+        let causes = [Cause::Roles(""), Cause::Roles("shop"), Cause::Node("a"), Cause::Volumes];
+        assert_eq!(causes.map(concerned), [[1, 1, 1, 1], [0, 1, 0, 1], [0, 1, 0, 0], [0, 0, 1, 0]]);
     }
 }

@@ -8,10 +8,10 @@ use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError, load_record
 use knarr_value::stored;
 use memchr::memmem::Finder;
 
-use crate::authz::epochs::Epochs;
+use crate::authz::epochs::{Cause, Epochs};
 
 const PODS: &[u8] = b"core/pods/";
-/// PersistentVolumes and their claims, which give a node the Secrets of its CSI volumes.
+/// PersistentVolumes and their claims.
 const VOLUMES: &[u8] = b"core/persistentvolume";
 const RBAC: &[u8] = b"rbac.authorization.k8s.io/";
 const RBAC_END: &[u8] = b"rbac.authorization.k8s.io0";
@@ -59,18 +59,18 @@ impl AuthzFeed {
             if before != now || record.is_some_and(|record| may_gain_references(record)) {
                 for node in [before, now].into_iter().flatten() {
                     self.authorizer.invalidate_node(&node);
-                    self.epochs.advance_node(&node);
+                    self.epochs.advance(Cause::Node(&node));
                 }
             }
         } else if key.starts_with(VOLUMES) && previous.is_some() {
-            self.epochs.advance_all();
+            self.epochs.advance(Cause::Volumes);
         } else if key.starts_with(RBAC)
             && let Some((plural, namespace, name)) = split_key(key)
             && let Some(kind) = RbacKind::from_plural(plural)
         {
             let object = record.and_then(|record| stored::to_value(&record.value, record.mod_revision).ok());
             self.authorizer.apply(kind, namespace, name, object.as_ref());
-            self.epochs.advance_all();
+            self.epochs.advance(Cause::Roles(namespace));
         }
     }
 }

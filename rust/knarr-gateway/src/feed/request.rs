@@ -11,10 +11,11 @@ use knarr_base::{BoxFuture, User};
 use knarr_feed::{Kind, PIECE_BYTES_MAX, Target};
 use knarr_machinery::Status;
 
-use crate::authz::epochs::Stripe;
+use crate::authz::epochs::Dependencies;
 use crate::conn::listen::Peer;
 use crate::feed::tables::TableReader;
 use crate::gateway::Gateway;
+use crate::limits::clients::watch_weight;
 use crate::request_info::RequestInfo;
 use crate::task::detach_if_pending;
 use crate::wire::body::{ReplyBody, WatchBody};
@@ -23,6 +24,10 @@ use crate::wire::upload::Upload;
 
 /// The most headers of a subscription: `Accept`, and a user with some groups.
 const HEADERS_MAX: usize = 32;
+/// A subscription keeps its path and headers, so they must not be much longer than the selectors, which count against
+/// the user's limit of watches. One unit of that weight is 256 bytes, and three times that when percent-encoded.
+const TARGET_BYTES_FREE: usize = 3 << 10;
+const TARGET_BYTES_PER_WEIGHT: usize = 768;
 const IMPERSONATE_USER: &str = "impersonate-user";
 
 /// Marks a watch request that asks for the differences of a table. No client can set it.
@@ -122,14 +127,16 @@ impl Caller {
         })
     }
 
-    /// The counter that tells when the rights of the subscription's user change.
-    pub fn stripe(&self, target: &Target<'_>) -> Stripe {
+    /// The counters that tell when the subscription's rights may have changed.
+    pub fn dependencies(&self, target: &Target<'_>) -> Dependencies {
         let own = target.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(IMPERSONATE_USER));
         let inherited = self.headers.iter().find(|(name, _)| name == IMPERSONATE_USER);
         let inherited = inherited.filter(|_| !target.headers.iter().any(|(name, _)| is_impersonation(name)));
         let inherited = inherited.and_then(|(_, user)| std::str::from_utf8(user.as_bytes()).ok());
         let impersonated = own.map(|(_, user)| *user).or(inherited).filter(|user| !user.is_empty());
-        Stripe::of_user(impersonated.unwrap_or(&self.sender.name))
+        let path = target.path.split_once('?').map_or(target.path, |(path, _)| path);
+        let found = RequestInfo::parse(&Method::GET, path, "").resource.unwrap_or_default();
+        Dependencies::of(impersonated.unwrap_or(&self.sender.name), &found.resource, &found.namespace)
     }
 
     /// The watch request for a subscription. Errors: 400.
@@ -175,9 +182,10 @@ impl Caller {
     /// Opens a subscription to the changes after `revision`.
     pub fn open(self: Arc<Self>, target: Bytes, revision: u64) -> BoxFuture<Result<Source, Refusal>> {
         detach_if_pending(async move {
+            let target_bytes = target.len();
             let target = Target::decode(&target).map_err(|error| Status::bad_request(error.to_string()))?;
             let parts = self.build_request(&target, revision)?;
-            let table = check_request(&target, &request_info(&parts), revision)?;
+            let table = check_request(&target, target_bytes, &request_info(&parts), revision)?;
             let response = self.gateway.serve_parts(&self.peer, parts, Upload::from_bytes(Bytes::new())).await;
             match (response.status().as_u16(), response.into_body(), table) {
                 (200, ReplyBody::Watch(watch), None) => Ok(Source::Watch(watch)),
@@ -199,7 +207,15 @@ fn request_info(parts: &Parts) -> RequestInfo<'_> {
 }
 
 /// Checks what only a feed requires of a watch. Returns the kind if the subscription asks for differences.
-fn check_request(target: &Target<'_>, info: &RequestInfo<'_>, revision: u64) -> Result<Option<Kind>, Status> {
+fn check_request(
+    target: &Target<'_>,
+    target_bytes: usize,
+    info: &RequestInfo<'_>,
+    revision: u64,
+) -> Result<Option<Kind>, Status> {
+    if target_bytes > TARGET_BYTES_FREE + TARGET_BYTES_PER_WEIGHT * watch_weight(&info.query) as usize {
+        return Err(Status::bad_request("apart from its selectors, the subscription is too long"));
+    }
     if target.wants_differences {
         let unknown = || Status::bad_request("only all Services, EndpointSlices or Nodes come as differences");
         return Kind::from_path(target.path).map(Some).ok_or_else(unknown);

@@ -43,7 +43,7 @@ pub struct Session {
     commands: BoxBody<Bytes, hyper::Error>,
     reader: FrameReader,
     subscriptions: HashMap<u32, Subscription, RandomState>,
-    /// The number of subscriptions that are not announced yet.
+    /// The weight of the subscriptions that are not announced yet.
     opening: usize,
     turns: Arc<Turns>,
     /// Set by the first subscription to a table.
@@ -96,14 +96,14 @@ impl Session {
             return Err(Over);
         }
         let subscription = Subscription::new(&self.caller, &self.turns, id, revision, target);
+        self.opening += subscription.opening_weight();
         self.subscriptions.insert(id, subscription);
-        self.opening += 1;
         Ok(())
     }
 
     fn remove(&mut self, id: u32) {
-        if self.subscriptions.remove(&id).is_some_and(|removed| !removed.is_announced()) {
-            self.opening -= 1;
+        if let Some(removed) = self.subscriptions.remove(&id).filter(|removed| !removed.is_announced()) {
+            self.opening -= removed.opening_weight();
         }
     }
 
@@ -146,16 +146,18 @@ impl Session {
             let was_announced = subscription.is_announced();
             let outcome = subscription.take_turn(&self.caller, out);
             if subscription.is_announced() && !was_announced {
-                self.opening -= 1;
+                self.opening -= subscription.opening_weight();
                 if subscription.wants_differences() && self.listener.is_none() {
                     self.listener = Some(self.caller.gateway.tables.listen(Waker::from(self.turns.clone())));
                 }
             }
             match outcome {
-                Outcome::Continues if out.len() >= bytes_max => break,
                 Outcome::Continues => {}
                 Outcome::Ended => self.remove(id),
                 Outcome::Leaderless => return Err(Over),
+            }
+            if out.len() >= bytes_max {
+                break;
             }
         }
         Ok(())
@@ -176,7 +178,12 @@ impl Session {
             self.subscriptions.values().filter(|each| each.wants_differences()).for_each(Subscription::queue);
         }
         // Pods come first, but get only half of a congested stream, so that they cannot starve the others.
+        let before_pods = out.len();
         self.give_turns(Priority::Pods, out)?;
+        if out.len() > before_pods {
+            // A container gets the variables of the Services that exist when it starts.
+            self.subscriptions.values_mut().for_each(Subscription::hurry_services);
+        }
         self.give_turns(Priority::Others, out)?;
         if is_heartbeat_due {
             self.write_heartbeat(out);

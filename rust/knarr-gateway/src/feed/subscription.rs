@@ -15,12 +15,12 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use http::Method;
 use knarr_base::BoxFuture;
-use knarr_feed::{Frame, PIECE_BYTES_MAX, Target};
+use knarr_feed::{Frame, Kind, PIECE_BYTES_MAX, Target};
 use knarr_machinery::Status;
 use knarr_value::json;
 use knarr_watch::WatchItem;
 
-use crate::authz::epochs::Stripe;
+use crate::authz::epochs::Dependencies;
 use crate::feed::request::{Caller, Refusal, Source};
 use crate::feed::tables::TableItem;
 use crate::feed::turns::{Priority, Turn, Turns};
@@ -61,7 +61,7 @@ pub struct Subscription {
     revision: u64,
     /// The rest of a message that is sent in pieces, and the message's revision.
     rest: Option<Box<(u64, Bytes)>>,
-    stripe: Stripe,
+    dependencies: Dependencies,
     /// The epoch in which the subscription was last authorized.
     epoch: u32,
     /// Whether the client was told that the subscription is open.
@@ -89,17 +89,17 @@ impl Subscription {
         // Opening refuses a target that cannot be decoded.
         let decoded = Target::decode(&target).unwrap_or_default();
         let priority = if selects_own_pods(decoded.path) { Priority::Pods } else { Priority::Others };
-        let (stripe, wants_differences) = (caller.stripe(&decoded), decoded.wants_differences);
+        let (dependencies, wants_differences) = (caller.dependencies(&decoded), decoded.wants_differences);
         let turn = Turn::new(id, priority, turns.clone());
         turn.queue();
         Self {
             turn,
-            epoch: caller.gateway.epochs.current(stripe),
+            epoch: caller.gateway.epochs.current(dependencies),
             state: State::Opening(caller.clone().open(target.clone(), revision)),
             target,
             revision,
             rest: None,
-            stripe,
+            dependencies,
             is_announced: false,
             has_lasted: false,
             wants_differences,
@@ -108,6 +108,21 @@ impl Subscription {
 
     pub fn is_announced(&self) -> bool {
         self.is_announced
+    }
+
+    /// The memory that the subscription holds until it is opened, in units of a few kilobytes.
+    pub fn opening_weight(&self) -> usize {
+        1 + self.target.len() / (4 << 10)
+    }
+
+    /// If this is the table of Services, sends its changes so far without waiting for a wave.
+    pub fn hurry_services(&mut self) {
+        if let State::Open(Source::Table(table)) = &mut self.state
+            && table.0.kind() == Kind::Services
+        {
+            table.0.hurry();
+            self.turn.queue();
+        }
     }
 
     pub fn wants_differences(&self) -> bool {
@@ -169,7 +184,7 @@ impl Subscription {
     }
 
     fn reopen(&mut self, caller: &Arc<Caller>) {
-        self.epoch = caller.gateway.epochs.current(self.stripe);
+        self.epoch = caller.gateway.epochs.current(self.dependencies);
         self.has_lasted = false;
         self.state = State::Opening(caller.clone().open(self.target.clone(), self.revision));
     }
@@ -179,7 +194,7 @@ impl Subscription {
         let was_open = matches!(self.state, State::Open(_));
         let waker = Waker::from(self.turn.clone());
         let polled = self.poll_source(&mut Context::from_waker(&waker));
-        let epoch = caller.gateway.epochs.current(self.stripe);
+        let epoch = caller.gateway.epochs.current(self.dependencies);
         if was_open && std::mem::replace(&mut self.epoch, epoch) != epoch && !caller.is_allowed(&self.target) {
             self.reopen(caller);
             return Poll::Ready(Item::Skipped);

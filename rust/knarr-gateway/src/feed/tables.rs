@@ -23,6 +23,8 @@ use crate::feed::waves::{Listener, Waves};
 
 /// A table outlives its last reader by this long, so that a node that reconnects, or keeps doing so, loads none.
 const LINGER: Duration = Duration::from_secs(60);
+/// The shortest time between two ticks if a reader is in a hurry. A container takes longer to start.
+const HURRIED_PERIOD: Duration = Duration::from_millis(20);
 
 /// Aborts a task when it is dropped.
 struct OwnedTask(AbortHandle);
@@ -68,7 +70,7 @@ impl Tables {
         let cursor = Cursor::new(revision);
         let running = &mut self.running.lock()[kind as usize];
         if let Some((table, _)) = running.as_ref().filter(|(table, _)| table.add_reader()) {
-            return Ok(TableReader { table: table.clone(), cursor });
+            return Ok(TableReader { table: table.clone(), cursor, awaited: 0 });
         }
         let entry = self.machinery.registry().find(kind.group(), "v1", kind.plural()).cloned();
         let table = Arc::new(SharedTable {
@@ -82,16 +84,17 @@ impl Tables {
             attention: Notify::new(),
         });
         *running = Some((table.clone(), OwnedTask::spawn(table.clone().run())));
-        Ok(TableReader { table, cursor })
+        Ok(TableReader { table, cursor, awaited: 0 })
     }
 }
 
 #[derive(Default)]
 struct Readers {
     count: usize,
-    /// The readers that wait for the table to be loaded, or for a snapshot. They do not wait for a wave.
+    /// The readers that wait for the table to be loaded, for a snapshot, or in a hurry. They do not wait for a wave.
     waiting: Vec<Waker>,
     needs_snapshot: bool,
+    needs_tick: bool,
     is_closed: bool,
 }
 
@@ -104,7 +107,7 @@ struct SharedTable {
     /// None until the table is loaded, and after it is closed. Lock it before `readers`.
     log: RwLock<Option<Log>>,
     readers: Mutex<Readers>,
-    /// Tells the task that a reader needs a snapshot, or that the last reader has left.
+    /// Tells the task that a reader needs a snapshot or a tick, or that the last reader has left.
     attention: Notify,
 }
 
@@ -158,18 +161,23 @@ impl SharedTable {
         *self.log.write() = Some(log);
         self.wake_waiting();
         let (mut next_tick, mut closes_at) = (Instant::now(), Instant::now() + LINGER);
+        let mut last_tick = next_tick;
         loop {
             let is_unread = self.readers.lock().count == 0;
             let (table, waker) = (self.clone(), Waker::from(changed.clone()));
             tokio::select! {
                 () = self.attention.notified() => {
                     closes_at = Instant::now() + LINGER;
+                    if std::mem::take(&mut self.readers.lock().needs_tick) {
+                        next_tick = next_tick.min(last_tick + HURRIED_PERIOD);
+                    }
                     if self.readers.lock().needs_snapshot {
                         builder = run_blocking(move || table.take_snapshot(builder)).await;
                     }
                 }
                 () = async { sleep_until(next_tick).await; changed.0.notified().await } => {
-                    next_tick = Instant::now() + self.waves.period();
+                    last_tick = Instant::now();
+                    next_tick = last_tick + self.waves.period();
                     builder = run_blocking(move || table.tick(builder, &waker)).await?;
                 }
                 () = sleep_until(closes_at), if is_unread => {
@@ -193,6 +201,7 @@ impl SharedTable {
             self.metrics.ticks[self.kind as usize].fetch_add(1, Relaxed);
             self.waves.request();
         }
+        self.wake_waiting();
         Ok(builder)
     }
 
@@ -236,16 +245,35 @@ pub enum TableItem {
 pub struct TableReader {
     table: Arc<SharedTable>,
     cursor: Cursor,
+    /// The reader is in a hurry until it has reached this revision.
+    awaited: u64,
 }
 
 impl TableReader {
+    pub fn kind(&self) -> Kind {
+        self.table.kind
+    }
+
+    /// Asks for the store's changes so far, without waiting for the period of the ticks or for a wave.
+    pub fn hurry(&mut self) {
+        self.awaited = self.table.machinery.hub().revision().0;
+    }
+
     /// Pending while the table is being loaded, or a snapshot is being made.
     pub fn poll_next(&mut self, cx: &Context<'_>) -> Poll<TableItem> {
         // Hold the log's lock until the waker is stored, so that the task cannot publish in between.
         let log = self.table.log.read();
         match log.as_ref().map(|log| self.cursor.next(log, self.table.complete_revision(log))) {
             Some(Step::Send { revision, message }) => return Poll::Ready(TableItem::Message { revision, message }),
-            Some(Step::Idle(revision)) => return Poll::Ready(TableItem::Idle(revision)),
+            Some(Step::Idle(revision)) => {
+                if revision < self.awaited {
+                    let mut readers = self.table.readers.lock();
+                    readers.waiting.push(cx.waker().clone());
+                    readers.needs_tick = true;
+                    self.table.attention.notify_one();
+                }
+                return Poll::Ready(TableItem::Idle(revision));
+            }
             Some(Step::NeedsSnapshot) | None => {}
         }
         let mut readers = self.table.readers.lock();
