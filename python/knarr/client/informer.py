@@ -120,6 +120,7 @@ class Informer:
         # Only agents have a feed, so other processes do not load its module.
         self._feed = cast("FeedClient", client) if getattr(type(client), "has_feed", False) else None
         self._differences = differences
+        self._is_forbidden = False
         self._last_interruption = ""
         self.resource = resource
         self.synced = asyncio.Event()
@@ -135,6 +136,11 @@ class Informer:
         self._revision = ""
         self._backoff = _BACKOFF_FIRST
         self._short_watches = 0
+
+    @property
+    def is_forbidden(self) -> bool:
+        """Whether the server has refused the last list or watch, so that objects change unnoticed."""
+        return self._is_forbidden
 
     async def run(self) -> None:
         """Runs until cancelled. Errors of the server or the connection are logged, counted and retried."""
@@ -170,6 +176,7 @@ class Informer:
 
     def _record_failure(self, error: ApiError) -> None:
         self.failures += 1
+        self._is_forbidden |= error.code == HTTPStatus.FORBIDDEN
         if self._failing_since is None:
             self._failing_since = time.monotonic()
         if time.monotonic() - self._failing_since >= _REPORT_FAILURE_SECONDS:
@@ -190,6 +197,7 @@ class Informer:
             self._recovery.cancel()
 
     def _on_watch_opened(self) -> None:
+        self._is_forbidden = False
         self._last_interruption = ""
         if self._failing_since is not None:
             self._recovery = asyncio.get_running_loop().call_later(_RECOVERY_SECONDS, self._clear_error)

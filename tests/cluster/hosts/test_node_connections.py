@@ -11,7 +11,7 @@ from tests.support.clusters import Cluster, cluster, eventually
 from tests.support.nodes import joined
 
 MASTER, NODE = "127.78.0.64", "127.78.0.65"
-CONFIG_MAPS = 260  # Other clients may have 250 streams on a connection.
+CONFIG_MAPS = 260  # more than the streams of a connection
 ESTABLISHED = "01"
 WATCHES = "apiserver_longrunning_requests{"
 IMPERSONATIONS = 'apiserver_impersonation_attempts_total{decision="allowed"'
@@ -55,6 +55,7 @@ def test_an_agent_with_many_watches_has_two_connections_and_follows_the_interval
         eventually(lambda: metric(master, WATCHES) >= before + CONFIG_MAPS)
         eventually(lambda: metric(master, IMPERSONATIONS) >= 4)  # Both agents list and watch the masters as the proxy.
         eventually(lambda: len(connections(node.pid("agent"), master.port)) == 2)
+        assert metric(master, "knarr_feeds ") == 2
         lease = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/b"
         eventually(lambda: master.http("GET", lease)[1]["spec"]["leaseDurationSeconds"] == 4 * 45)
 

@@ -1,7 +1,7 @@
 """Goal: a node that gets differences has the kernel tables and routes that it would build from the whole objects.
 
 Method: seeded random changes at a server in this process, with every field that the agent reads. The agent's proxy and
-routes follow a feed, which reconnects at random, and update a real kernel. A second proxy and router get a list of the
+routes follow a feed, subscribe anew at random, and update a real kernel. A second proxy and router get a list of the
 whole objects, and load an empty kernel. rust/knarr-feed/src/tests.rs adds other masters' ticks, and drift.
 """
 
@@ -195,8 +195,11 @@ def test_the_kernel_has_what_the_whole_objects_say(seed, core_threads):
         for _ in range(CHANGES_PER_ROUND):
             resource = random.choice((SERVICES, ENDPOINT_SLICES, ENDPOINT_SLICES, NODES))
             await change(admin, random, resource, random.randrange(COUNT * (2 if resource is ENDPOINT_SLICES else 1)))
-            if random.random() < 0.1:
-                client.feed.reconnect()
+            if random.random() < 0.03:
+                for task in tasks:
+                    task.cancel()
+                await asyncio.wait(tasks)
+                tasks[:] = await follow(node)
         return {resource: await admin.request("GET", resource.path()) for resource in node.watches}
 
     def load_whole(nft, lists):

@@ -10,6 +10,8 @@ from urllib.parse import urlsplit
 import pytest
 from knarr import Cluster
 from knarr.agent.connections import PROXY_USER, Connections
+from knarr.agent.pods.referenced_objects import ObjectCache
+from knarr.agent.pools import Pools
 from knarr.client import HttpClient, Informer, load_kubeconfig
 from knarr.client.errors import ConnectionFailed, Forbidden, Unauthorized
 from knarr.client.feed import FeedClient
@@ -161,9 +163,39 @@ async def test_a_feed_ends_at_the_heartbeat_after_its_token_is_revoked(admin, mo
         await until(lambda: isinstance(informer.error, Unauthorized))
 
 
+async def test_a_new_pod_does_not_get_what_the_node_cached_before_it_lost_its_right(admin):
+    await create(admin, SERVICE_ACCOUNTS, "owner")
+    await create(admin, CONFIG_MAPS, "used", data={"a": "1"})
+    container = {"name": "c", "image": "x", "envFrom": [{"configMapRef": {"name": "test-used"}}]}
+    spec = {"nodeName": "a", "containers": [container], "serviceAccountName": "test-owner"}
+    await create(admin, PODS, "old", spec=spec)
+    node = FeedClient(admin.connection)
+    node.share(
+        FeedClient(admin.connection), [("Impersonate-User", "system:node:a"), ("Impersonate-Group", "system:nodes")]
+    )
+    cache = ObjectCache(node, Mock(), Pools())
+
+    async def data_for(uid):
+        cache.use(uid, "default", {("ConfigMap", "test-used")})
+        await cache.synced(uid)
+        return cache.get(uid, "ConfigMap", "default", "test-used")["data"]["a"]
+
+    assert await data_for("old") == "1"
+    await admin.patch(CONFIG_MAPS, "test-used", {"data": {"a": "2"}}, "default")
+    await until(lambda: cache.get("old", "ConfigMap", "default", "test-used")["data"]["a"] == "2")
+    await admin.delete(PODS, "test-old", "default", grace_period=0)
+    await admin.patch(CONFIG_MAPS, "test-used", {"data": {"a": "3"}}, "default")
+    await until(lambda: any(each.informer.is_forbidden for each in cache._watched.values()))
+    await create(admin, PODS, "new", spec=spec)
+    assert await data_for("new") == "3"
+    await cache.close()
+
+
 async def test_the_proxy_continues_with_its_own_credentials_where_impersonation_has_ended(cluster, admin):
     await allow(admin, PROXY_USER, CONFIG_MAPS)
-    connections = Connections(admin.connection, cluster.kubeconfig, Mock())
+    connections = Connections(
+        admin.connection, cluster.kubeconfig, Mock(lease=lambda same: same, requests=lambda same: same)
+    )
     proxy = connections.proxy()
     informer, events = recording(proxy, CONFIG_MAPS, field_selector="metadata.name=test-shared")
     async with running(informer):

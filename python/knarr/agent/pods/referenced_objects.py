@@ -88,10 +88,14 @@ def _memory_bytes(value: object) -> int:
 @dataclass
 class _WatchedObject:
     task: asyncio.Task[Any]
-    synced: asyncio.Event
+    informer: Informer
     users: set[str] = field(default_factory=set)
     content: Object | None = None  # None if the object does not exist or did not fit
     size: int = 0  # the bytes of memory that the object needs
+
+    @property
+    def synced(self) -> asyncio.Event:
+        return self.informer.synced
 
     @property
     def held_bytes(self) -> int:
@@ -128,15 +132,25 @@ class ObjectCache:
                 self._watched[key] = _WatchedObject(*self._start_watch(key))
                 self._watches.set(key[1], key, _watch_weight(key))
             if (watched := self._watched.get(key)) is not None:
+                # The node loses its right to an object with the last pod that uses it. A new pod must not get the
+                # contents from before that.
+                if watched.informer.is_forbidden and watched.synced.is_set():
+                    self._restart_watch(key)
                 watched.users.add(uid)
                 user.keys.add(key)
                 user.held_bytes += watched.held_bytes
         for key in user.keys:
             watched = self._watched[key]
             if watched.size > watched.held_bytes and watched.synced.is_set() and not self._limit_error(key):
-                watched.task.cancel()
-                watched.size = 0
-                watched.task, watched.synced = self._start_watch(key)
+                self._restart_watch(key)
+
+    def _restart_watch(self, key: Key) -> None:
+        """Read the object again. Pods that need it wait until then."""
+        watched = self._watched[key]
+        watched.task.cancel()
+        self._set_content(key, None)
+        watched.size = 0
+        watched.task, watched.informer = self._start_watch(key)
 
     def forget(self, uid: str) -> None:
         for key in self._users.pop(uid, _PodReferences()).keys:
@@ -173,7 +187,7 @@ class ObjectCache:
             return watched.content
         raise ConfigError(f'cannot use {kind} "{name}": {why}')
 
-    def _start_watch(self, key: Key) -> tuple[asyncio.Task[Any], asyncio.Event]:
+    def _start_watch(self, key: Key) -> tuple[asyncio.Task[Any], Informer]:
         def handler(_name: tuple[str, str], item: Object | None) -> None:
             self._cache_object(key, item)
             for uid in list(self._watched[key].users):
@@ -181,7 +195,7 @@ class ObjectCache:
 
         sink = VersionSink(handler)
         informer = Informer(self._client, KINDS[key[0]], sink, namespace=key[1], field_selector=_field_selector(key))
-        return self._tasks.supervise("/".join(key), informer.run, critical=False), informer.synced
+        return self._tasks.supervise("/".join(key), informer.run, critical=False), informer
 
     def _cache_object(self, key: Key, item: Object | None) -> None:
         watched = self._watched[key]
