@@ -47,7 +47,7 @@ class Objects:
             finally:
                 self.watching.remove(synced)
 
-        return SimpleNamespace(run=run, synced=synced)
+        return SimpleNamespace(is_forbidden=False, run=run, synced=synced)
 
     async def use(self, uid, *names):
         self.cache.use(uid, "ns", {("ConfigMap", name) for name in names})
