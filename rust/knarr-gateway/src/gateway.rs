@@ -28,13 +28,13 @@ use crate::feed::metrics::FeedMetrics;
 use crate::feed::tables::Tables;
 use crate::flow::{FlowControl, FlowLimits};
 use crate::health::Health;
+use crate::holds::Holds;
 use crate::limits::clients::ClientLimiter;
 use crate::limits::offload::OffloadPool;
 use crate::limits::response_budget::ResponseBudget;
 use crate::long_polls::LongPolls;
 use crate::metrics::{Metrics, write_header};
 use crate::proxy::kubelet::KubeletClient;
-use crate::standby::Standby;
 use crate::statics::StaticDocuments;
 use crate::webhooks::WebhookClient;
 use crate::wire::body::WatchMetrics;
@@ -94,7 +94,7 @@ pub struct Gateway {
     pub definitions: Arc<DefinitionTracker>,
     pub aggregator: Arc<Aggregator>,
     pub health: Health,
-    pub standby: Arc<Standby>,
+    pub holds: Arc<Holds>,
     pub(crate) flow: Arc<FlowControl>,
     pub(crate) polls: LongPolls,
     pub(crate) unread: ResponseBudget,
@@ -154,8 +154,8 @@ impl Gateway {
         // Start the aggregator first, so that it sees each change before the waiters on `definitions` do.
         let aggregator = Aggregator::start(&**machinery.store())?;
         let definitions = DefinitionTracker::start(&**machinery.store());
-        let standby = Arc::<Standby>::default();
-        machinery.store().subscribe(standby.clone());
+        let holds = Arc::<Holds>::default();
+        machinery.store().subscribe(holds.clone());
         let guard = EscalationGuard { authorizer: authorizer.clone(), machinery: Arc::downgrade(&machinery) };
         machinery.set_guard(Arc::new(guard));
         let mut keys = vec![config.signer.public_key()];
@@ -179,7 +179,7 @@ impl Gateway {
             statics: StaticDocuments::default(),
             cold: ColdRoutes::default(),
             health: Health::default(),
-            standby,
+            holds,
             flow: Arc::new(flow),
             polls: LongPolls::default(),
             unread: ResponseBudget::new(config.flow.unread_bytes, config.flow.wait, config.request_timeout),
@@ -233,7 +233,7 @@ impl Gateway {
         let mut out = self.metrics.render();
         self.flow.write_metrics(&mut out);
         self.login.write_metrics(&mut out);
-        self.standby.write_metrics(&mut out);
+        self.holds.write_metrics(&mut out);
         self.feeds.write(&mut out);
         write_header(&mut out, "apiserver_longrunning_requests", "gauge", "Open watches.");
         write_sample(&mut out, "apiserver_longrunning_requests", "verb=\"WATCH\"", self.watches.open.load(Relaxed));

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use crate::conn::listen::Peer;
 use crate::query::Query;
+use crate::request_info::RequestInfo;
 use crate::wire::reply::{self, Reply, text};
 
 /// A host without a hold polls /readyz: an agent of 0.6, or one whose certificate has expired. It pauses a second longer
@@ -92,8 +93,9 @@ impl Health {
     }
 
     /// Counts the connection if a node polls /readyz on it. An agent that can have a hold asks with `?once`.
-    pub(crate) fn record_poll(&self, peer: &Peer, query: &Query<'_>) {
-        if peer.certificate.is_node() && query.get("once").is_none() {
+    pub(crate) fn record_poll(&self, peer: Option<&Peer>, request: &RequestInfo<'_>) {
+        let is_poll = request.path == "/readyz" && request.query.get("once").is_none();
+        if let Some(peer) = peer.filter(|peer| is_poll && peer.certificate.is_node()) {
             peer.counted_as_node.get_or_init(|| self.polling_nodes.clone());
         }
     }

@@ -9,7 +9,7 @@
 //!  TLS -> authentication -> audit -> authorization -> flow control -> aggregated APIs | objects | documents | cold routes | health | the node's kubelet
 //! ```
 //! Start reading at [`gateway`], then `serve`. The agent's HTTPS server, [`node_server`], consists of the same parts.
-//! [`standby`] tells nodes when to move to another master.
+//! `standby` tells nodes when to move to another master.
 
 pub mod aggregator;
 pub mod audit;
@@ -22,6 +22,7 @@ mod feed;
 pub mod flow;
 pub mod gateway;
 pub mod health;
+pub mod holds;
 mod leadership;
 mod limits;
 mod long_polls;
@@ -37,7 +38,7 @@ mod review;
 mod route;
 mod runtime_session;
 mod serve;
-pub mod standby;
+mod standby;
 pub mod statics;
 mod task;
 mod webhooks;

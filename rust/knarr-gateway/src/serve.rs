@@ -408,9 +408,7 @@ impl Gateway {
                 return reply;
             }
             if let Some(reply) = self.health.respond(path, &call.info.query, |live| self.store_is_healthy(live)) {
-                if let Some(peer) = call.peer.filter(|_| path == "/readyz") {
-                    self.health.record_poll(peer, &call.info.query);
-                }
+                self.health.record_poll(call.peer.map(Arc::as_ref), call.info);
                 return reply;
             }
             if path == knarr_standby::PATH {

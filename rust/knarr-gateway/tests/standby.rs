@@ -80,7 +80,7 @@ impl Master {
     }
 
     fn counts(&self) -> (usize, usize) {
-        self.world.gateway.standby.counts()
+        self.world.gateway.holds.counts()
     }
 }
 
@@ -105,7 +105,7 @@ impl Masters {
         for master in &all {
             let others = all.iter().filter(|other| other.address() != master.address());
             let trusting = tls::config_with_ca(pki.ca.as_bytes()).expect("a CA");
-            master.world.gateway.standby.set_peers(trusting, others.map(|other| other.for_masters.address).collect());
+            master.world.gateway.holds.set_peers(trusting, others.map(|other| other.for_masters.address).collect());
         }
         // A master reports only peers that it has heard from.
         until("all have probed", || all.iter().all(|master| count == 1 || has_been_probed(master, count))).await;

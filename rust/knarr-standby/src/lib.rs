@@ -16,7 +16,7 @@
 //! HTTP, clocks, credentials. Times are durations since any start. knarr-client drives the node's side, and
 //! knarr-gateway the master's.
 //!
-//! Start reading at `protocol.rs`. Then `choice.rs` is the node, and `roster.rs` the master.
+//! Start reading at `protocol.rs`. Then `choice/` is the node, and `roster.rs` the master.
 
 mod choice;
 mod group;

@@ -137,7 +137,7 @@ def probe(config: Config, path: str, at: str = "") -> tuple[bytes | None, str]:
         return None, CERTIFICATE_REJECTED
     except ApiError as error:
         text = error.body.decode(errors="replace") or error.message
-        if text.startswith("[-]shutdown "):
+        if "[-]shutdown " in text:
             return None, STOPPING
         lines = [line for line in text.splitlines() if not line.startswith("[+]")]  # /readyz lists passed checks too
         return None, f"{path} returns {error.code}: {'; '.join(lines)}"

@@ -14,17 +14,11 @@ use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 
 use crate::gateway::Gateway;
+use crate::holds::Peers;
 use crate::readiness::{Probe, ProbeResponse};
 
 /// A probe is repeated on a new connection after this time, because the old one may be dead.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// The other masters.
-#[derive(Clone)]
-pub struct Peers {
-    pub tls: Arc<ClientConfig>,
-    pub addresses: Vec<SocketAddr>,
-}
 
 type Results = Mutex<BTreeMap<SocketAddr, Peer>>;
 
@@ -44,7 +38,7 @@ async fn probe(open: &mut Option<Probe>, tls: &Arc<ClientConfig>, at: SocketAddr
 
 impl Gateway {
     pub(super) async fn watch_peers(&self) {
-        let (mut listed, results) = (self.standby.peers.subscribe(), Results::default());
+        let (mut listed, results) = (self.holds.peers.subscribe(), Results::default());
         loop {
             let peers = listed.borrow_and_update().clone();
             let addresses = peers.as_ref().map_or(&[][..], |peers| &peers.addresses);
@@ -126,6 +120,6 @@ impl Gateway {
                 Verdict::Lost => tracing::info!(%master, "another master does not serve; taking over its nodes"),
             }
         }
-        self.standby.update(|roster, now| roster.set_verdicts(after.into_iter().map(|peer| peer.1).collect(), now));
+        self.holds.update(|roster, now| roster.set_verdicts(after.into_iter().map(|peer| peer.1).collect(), now));
     }
 }

@@ -240,7 +240,7 @@ impl Gateway {
     fn set_peers(&self, ca_file: PathBuf, addresses: Vec<String>) -> PyResult<()> {
         let addresses = addresses.iter().map(|text| text.parse().map_err(value_error)).collect::<PyResult<_>>()?;
         let tls = config_with_ca_file(&std::fs::read(&ca_file)?, ca_file).map_err(value_error)?;
-        self.core.standby.set_peers(tls, addresses);
+        self.core.holds.set_peers(tls, addresses);
         Ok(())
     }
 
