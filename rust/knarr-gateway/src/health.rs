@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use http::HeaderValue;
 use knarr_metrics::{Family, write_header, write_process_metrics, write_sample};
-use knarr_standby::header::{GROUP, LEASE_INTERVAL, POLL_FACTOR};
+use knarr_standby::header::{GROUP, LEASE_INTERVAL, LEAVING, POLL_FACTOR};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
@@ -15,6 +15,8 @@ use crate::query::Query;
 use crate::request_info::RequestInfo;
 use crate::wire::reply::{self, Reply, text};
 
+/// The check that fails while a master hands its nodes over. kube-apiserver has the same name.
+pub(crate) const SHUTDOWN_CHECK: &str = "shutdown";
 /// A host without a hold polls /readyz: an agent of 0.6, or one whose certificate has expired. It pauses a second longer
 /// for every this many nodes of the cluster.
 const NODES_PER_POLL_SECOND: u64 = 200;
@@ -126,9 +128,16 @@ impl Health {
     /// Serves a health path such as `/readyz` or `/readyz/NAME`; returns None for other paths. The callback `store`
     /// runs the `etcd` check. Its argument is true for /livez.
     pub fn respond(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
-        let mut reply = self.report_checks(path, query, store)?;
+        let mut is_store_healthy = false;
+        let mut reply = self.report_checks(path, query, |live| {
+            is_store_healthy = store(live);
+            is_store_healthy
+        })?;
         if path != "/readyz" {
             return Some(reply);
+        }
+        if !reply.status().is_success() && is_store_healthy && self.passes_all_but(SHUTDOWN_CHECK) {
+            reply.headers_mut().insert(LEAVING, HeaderValue::from_static("1"));
         }
         if let Some(group) = self.group.read().as_ref() {
             reply.headers_mut().insert(GROUP, group.clone());

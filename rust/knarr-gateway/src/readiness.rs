@@ -19,17 +19,8 @@ use tokio_rustls::TlsConnector;
 
 use crate::conn::outbound::{self, OutgoingBody, full_body};
 
-/// The check of /readyz that fails while a master hands its nodes over. kube-apiserver has the same name.
-pub(crate) const SHUTDOWN_CHECK: &str = "shutdown";
 /// The response lists some dozens of checks.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
-
-/// A master's response to a probe.
-pub(crate) struct ProbeResponse {
-    pub readiness: Readiness,
-    /// The master still serves, but is about to stop.
-    pub is_leaving: bool,
-}
 
 /// Probes the masters concurrently. A master that does not respond in time yields None.
 pub fn probe_all<'a>(
@@ -40,7 +31,7 @@ pub fn probe_all<'a>(
     Box::pin(async move {
         let ask = async |master: &SocketAddr| {
             let asked = async { Probe::dial(tls.clone(), *master).await?.check().await };
-            Some(tokio::time::timeout(limit, asked).await.ok()?.ok()?.readiness)
+            tokio::time::timeout(limit, asked).await.ok()?.ok()
         };
         futures_util::future::join_all(masters.iter().map(ask)).await
     })
@@ -63,17 +54,12 @@ impl Probe {
     }
 
     /// Requests /readyz. Errors: the connection broke.
-    pub async fn check(&mut self) -> io::Result<ProbeResponse> {
+    pub async fn check(&mut self) -> io::Result<Readiness> {
         let request = Request::get("/readyz").header(HOST, self.master.to_string()).body(full_body(Bytes::new()));
         let request = request.map_err(io::Error::other)?;
         self.sender.ready().await.map_err(io::Error::other)?;
         let (head, body) = self.sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
-        let text = String::from_utf8_lossy(&body);
-        let failed_checks = text.lines().filter_map(|line| line.strip_prefix("[-]")?.split(' ').next());
-        Ok(ProbeResponse {
-            readiness: Readiness::parse(head.status.is_success(), |name| head.headers.get(name)?.to_str().ok()),
-            is_leaving: failed_checks.eq([SHUTDOWN_CHECK]),
-        })
+        Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
+        Ok(Readiness::parse(head.status.is_success(), |name| head.headers.get(name)?.to_str().ok()))
     }
 }

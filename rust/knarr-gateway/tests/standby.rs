@@ -264,6 +264,7 @@ async fn a_master_that_is_about_to_stop_serves_and_waits_for_nodes_with_and_with
     assert_eq!(primary.world.gateway.hand_over(), 2);
     let (code, checks) = polling.ask("GET", "/readyz?once", &[], "").await;
     assert!(code == 500 && checks.contains("[-]shutdown failed"), "{checks}");
+    assert!(polling.response("GET", "/readyz?once", &[], "").await.headers().contains_key("knarr-leaving"));
     assert_eq!(primary.world.admin().ask("GET", "/api/v1/pods", &[], "").await.0, 200);
     until_primary(&pair, standby).await;
     until("the node has let go", || primary.counts().0 == 0).await;
@@ -327,6 +328,10 @@ async fn a_host_moves_on_to_a_later_group_and_never_back() {
     until_primary(&pair, new).await;
     let later = Group { id: "new".into(), recoveries: 1, founded: 50 };
     assert_eq!(pair.group().as_ref(), Some(&later));
+
+    let relayed = masters.through_relay(&pair);
+    new.world.gateway.health.set_group("a/0/0/1").unwrap();
+    assert!(member_behind(&relayed).await.is_err(), "an earlier group has taken the address");
 
     old.world.gateway.health.set("test", true);
     pair.set_masters(&[old.address(), unrelated.address()]);

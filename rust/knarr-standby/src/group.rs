@@ -3,7 +3,7 @@
 //! A recovery or a restore starts a new group of masters under the same CA, so certificates cannot tell two groups
 //! apart. A master therefore names its group in a header.
 
-use crate::protocol::Member;
+use crate::protocol::{Member, State};
 
 /// The names of knarr's own headers in a response to `/readyz`.
 pub mod header {
@@ -11,6 +11,8 @@ pub mod header {
     pub const GROUP: &str = "knarr-group";
     /// The seconds between two renewals of a node's Lease.
     pub const LEASE_INTERVAL: &str = "knarr-lease-interval";
+    /// Present if the master is not ready only because it is about to stop. Requests in progress may then finish.
+    pub const LEAVING: &str = "knarr-leaving";
     /// The seconds between two requests for `/readyz` of a host that has no hold.
     pub const POLL_FACTOR: &str = "knarr-poll-factor";
 }
@@ -38,6 +40,7 @@ impl Group {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
     pub ready: bool,
+    pub is_leaving: bool,
     /// The master's group and member id.
     pub member: Option<(Group, Member)>,
     pub lease_interval_seconds: Option<u32>,
@@ -45,11 +48,21 @@ pub struct Readiness {
 }
 
 impl Readiness {
+    #[must_use]
+    pub fn state(&self) -> State {
+        match self {
+            Self { ready: true, .. } => State::Ready,
+            Self { is_leaving: true, .. } => State::Leaving,
+            _ => State::Unready,
+        }
+    }
+
     /// Reads a response. `value_of` returns the value of a header.
     pub fn parse<'a>(ready: bool, value_of: impl Fn(&'static str) -> Option<&'a str>) -> Self {
         let number = |name| value_of(name)?.parse().ok();
         Self {
             ready,
+            is_leaving: value_of(header::LEAVING).is_some(),
             member: value_of(header::GROUP).and_then(parse_member),
             lease_interval_seconds: number(header::LEASE_INTERVAL),
             poll_seconds: number(header::POLL_FACTOR),

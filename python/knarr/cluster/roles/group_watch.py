@@ -154,7 +154,8 @@ class GroupWatch:
 
     def _watch_peers(self) -> None:
         """Have the gateway watch the other masters, whose nodes it takes over if they fail."""
-        addresses = sorted(self._record.others(self._config.node_name).values())
+        # On etcd, the record keeps the names of masters that were replaced, so an address may have several.
+        addresses = sorted({*self._record.others(self._config.node_name).values()} - {self._record.address})
         if addresses != self._watched_peers:
             self._gateway.set_peers(self._config.paths.pki / "ca.crt", addresses)
             self._watched_peers = addresses

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, StatusCode};
+use http::{HeaderValue, Method, Response, StatusCode};
 use knarr_standby::{Event, Notice, PATH, Readiness, Role};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -47,6 +47,15 @@ fn get(path: String) -> ApiRequest {
     // No time limit, because a slow master must not look like a broken connection. Pings detect a dead one.
     let timeout = Duration::MAX;
     ApiRequest { method: Method::GET, path, body: Bytes::new(), content_type: any.clone(), accept: any, timeout }
+}
+
+fn parse_readiness(head: &Response<()>) -> Readiness {
+    Readiness::parse(head.status().is_success(), |name| head.headers().get(name)?.to_str().ok())
+}
+
+/// Asks `/readyz` on a new connection.
+pub(super) async fn check_anew(target: &Target) -> Result<Readiness, Error> {
+    Ok(parse_readiness(&target.client.anonymous()?.request_head(&get(READYZ.to_owned())).await?))
 }
 
 fn is_about_credentials(error: &Error) -> bool {
@@ -107,8 +116,7 @@ impl Link {
             self.is_anonymous.store(true, Ordering::Relaxed);
             response = anonymous.insert(self.target.client.anonymous()?).request_head(&request).await;
         }
-        let head = response?;
-        Ok(Readiness::parse(head.status().is_success(), |name| head.headers().get(name)?.to_str().ok()))
+        response.map(|head| parse_readiness(&head))
     }
 
     async fn keep_holding(&self, shared: &Shared) -> Result<!, Error> {
@@ -159,9 +167,15 @@ impl Link {
                 biased;
                 Ok(()) = wanted.changed() => return Ok(Interruption::NewRole),
                 next = stream.next() => next,
-                // Requests use a new connection after a renewal. The hold follows them, so that the old one can close.
-                true = async { connections.wait_for(|_| client.certificate_generation() != certificate).await.is_ok() } => {
-                    return Ok(Interruption::NewCertificate);
+                Ok(()) = connections.changed() => {
+                    // Requests use a new connection after a renewal. The hold follows, so that the old one can close.
+                    if client.certificate_generation() != certificate {
+                        return Ok(Interruption::NewCertificate);
+                    }
+                    if shared.group_with_predecessors().is_some() {
+                        self.suspected.notify_one();
+                    }
+                    continue;
                 }
             };
             match next {

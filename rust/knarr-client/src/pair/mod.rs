@@ -321,9 +321,13 @@ impl Shared {
             if let Event::Told(status) = &event {
                 state.check_groups(id, status.state == State::Ready, now);
             }
-            if let (Event::RenewalFailed, Some(link)) = (&event, state.link_mut(id)) {
-                // That connection may be dead and still look open.
-                link.second_connection = None;
+            let is_silent = state.choice.is_silent(id);
+            // The renewal's connection may be dead and still look open, so the next one gets another.
+            if let (Event::RenewalFailed, Some(link)) = (&event, state.link_mut(id))
+                && link.second_connection.take().is_none()
+                && is_silent
+            {
+                link.target.client.close();
             }
             state.choice.handle(id, event, now);
         });
@@ -331,12 +335,12 @@ impl Shared {
 
     fn report_readiness(&self, id: LinkId, readiness: Readiness) {
         self.update(|state, now| {
-            let (group, member) = readiness.member.unzip();
+            let (group, member) = readiness.member.clone().unzip();
             let Some(link) = state.link_mut(id) else { return };
             link.group = Some(group);
             state.check_groups(id, readiness.ready, now);
             let status = Status {
-                state: if readiness.ready { State::Ready } else { State::Unready },
+                state: readiness.state(),
                 lease_interval_seconds: readiness.lease_interval_seconds,
                 ..Status::default()
             };
@@ -351,6 +355,11 @@ impl Shared {
             }
             state.close(id, Error::Unreachable(error.to_string()), now);
         });
+    }
+
+    /// The host's group, if earlier groups exist whose masters may have the same addresses.
+    fn group_with_predecessors(&self) -> Option<Group> {
+        self.state.lock().group.clone().filter(|group| group.founded > 0)
     }
 
     /// Has a master checked, because a request has failed there or takes long.

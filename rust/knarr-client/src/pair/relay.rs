@@ -1,8 +1,8 @@
 //! The forwarder: it accepts TCP connections on loopback, and relays their bytes to the master that gets the pair's
 //! requests. A kubeconfig can name only one server; on the hosts of a cluster it names the forwarder.
 //!
-//! A connection is closed when its master is lost, and the client then reconnects. If the node leaves a master that
-//! still serves, the connection stays open until its client pauses, so that pending requests get their responses.
+//! A connection is closed when its master is lost, and the client then reconnects. A move ends none. If the node drops a
+//! master that still serves, the connection stays open until its client pauses, so that pending requests get their responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,9 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::Shared;
+use super::link::check_anew;
 use super::route::leads_to;
+use super::{Shared, Target};
 
 /// Maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 4_096;
@@ -78,16 +79,26 @@ async fn connect(shared: &Shared) -> Option<(TcpStream, LinkId)> {
             std::future::pending().await
         };
         let connected = tokio::select! {
-            connected = TcpStream::connect(&*target.address) => connected,
+            connected = connect_within_group(shared, &target) => connected,
             connected = slow => connected,
             () = rerouted() => continue,
         };
-        if let Ok(server) = connected {
+        if let Some(server) = connected {
             return Some((server, target.link));
         }
         shared.suspect(target.link);
         timeout(REROUTE_WAIT, rerouted()).await.ok()?;
     }
+}
+
+/// The pair knows only who is at the other end of its own connection. The address may have passed to a master of an
+/// earlier group since, for example in a virtual machine that was rolled back.
+async fn connect_within_group(shared: &Shared, target: &Target) -> Option<TcpStream> {
+    if let Some(group) = shared.group_with_predecessors() {
+        let (theirs, _) = check_anew(target).await.ok()?.member.unzip();
+        group.admits(theirs.as_ref()).then_some(())?;
+    }
+    TcpStream::connect(&*target.address).await.ok()
 }
 
 async fn wait_until_lost(shared: &Shared, link: LinkId) {

@@ -111,6 +111,9 @@ impl Route {
             Lane::Requests => (|routes| &routes.requests, SLOW_REQUEST),
             Lane::Lease => (|routes| &routes.lease, SLOW_RENEWAL),
         };
+        if self.lane == Lane::Lease && self.shared.routes.borrow().lease.is_none() {
+            self.shared.update(|state, now| state.choice.record_missed_renewal(now));
+        }
         let mut attempts = 0;
         loop {
             attempts += 1;

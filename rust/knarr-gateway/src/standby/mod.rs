@@ -15,8 +15,8 @@ use tokio::sync::watch;
 
 use crate::conn::listen::Peer;
 use crate::gateway::Gateway;
+use crate::health::SHUTDOWN_CHECK;
 use crate::query::Query;
-use crate::readiness::SHUTDOWN_CHECK;
 use crate::wire::reply::{self, Reply};
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use knarr_standby::{BEAT, Peer, State, Verdict};
+use knarr_standby::{BEAT, Peer, Readiness, Verdict};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 
 use crate::gateway::Gateway;
 use crate::holds::Peers;
-use crate::readiness::{Probe, ProbeResponse};
+use crate::readiness::Probe;
 
 /// A probe is repeated on a new connection after this time, because the old one may be dead.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -23,7 +23,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 type Results = Mutex<BTreeMap<SocketAddr, Peer>>;
 
 /// Asks on the open connection, and if that fails on a new one.
-async fn probe(open: &mut Option<Probe>, tls: &Arc<ClientConfig>, at: SocketAddr) -> std::io::Result<ProbeResponse> {
+async fn probe(open: &mut Option<Probe>, tls: &Arc<ClientConfig>, at: SocketAddr) -> std::io::Result<Readiness> {
     if let Some(mut known) = open.take()
         && let Ok(response) = known.check().await
     {
@@ -85,15 +85,10 @@ impl Gateway {
         }
     }
 
-    fn judge(&self, peer: &mut Peer, response: &ProbeResponse) {
-        let state = match response {
-            ProbeResponse { is_leaving: true, .. } => State::Leaving,
-            ProbeResponse { readiness, .. } if readiness.ready => State::Ready,
-            _ => State::Unready,
-        };
-        match &response.readiness.member {
+    fn judge(&self, peer: &mut Peer, response: &Readiness) {
+        match &response.member {
             Some((group, member)) if self.health.is_in_group(&group.id) => {
-                peer.record_response(*member, state, self.is_serving());
+                peer.record_response(*member, response.state(), self.is_serving());
             }
             Some(_) => peer.record_gone(),
             None => {}

@@ -188,6 +188,8 @@ pub struct Choice {
     pending: PendingMove,
     /// The link that renewals avoid, and until when.
     avoided: Option<(LinkId, Duration)>,
+    /// Until this time, the node's Lease is at risk, because a renewal has failed or has found no master.
+    lease_at_risk_until: Duration,
 }
 
 impl Choice {
@@ -208,6 +210,7 @@ impl Choice {
             holds_repeated: 0,
             pending: PendingMove::default(),
             avoided: None,
+            lease_at_risk_until: Duration::ZERO,
         };
         choice.set_masters(own.as_slice());
         choice
@@ -261,6 +264,17 @@ impl Choice {
         }
     }
 
+    /// A renewal has failed, or waits for a master. If none works, the node then dials without its usual delay.
+    pub fn record_missed_renewal(&mut self, now: Duration) {
+        self.lease_at_risk_until = now + RENEWALS_AVOID;
+    }
+
+    /// Whether the master on this link has not responded in time.
+    #[must_use]
+    pub fn is_silent(&self, id: LinkId) -> bool {
+        self.masters.iter().filter_map(|master| master.link.as_ref()).any(|link| link.id == id && link.is_silent)
+    }
+
     /// Records an event. Events of links that the node has dropped are ignored.
     pub fn handle(&mut self, id: LinkId, event: Event, now: Duration) {
         let has_link = |master: &Master| master.link.as_ref().is_some_and(|link| link.id == id);
@@ -291,7 +305,10 @@ impl Choice {
                 self.weigh_report(index, false, now);
             }
             Event::Silent => link.is_silent = true,
-            Event::RenewalFailed => self.avoided = Some((id, now + RENEWALS_AVOID)),
+            Event::RenewalFailed => {
+                self.avoided = Some((id, now + RENEWALS_AVOID));
+                self.record_missed_renewal(now);
+            }
             Event::Closed if master.is_dialing() => self.reject(index, now),
             Event::Closed => master.fail(now),
         }
@@ -401,7 +418,15 @@ impl Choice {
 
     fn is_usable(&self, master: &Master) -> bool {
         let is_doubted = master.link.as_ref().is_some_and(|link| link.is_doubted);
-        let is_opposed = |primary: &Master| primary.warns_of(master) || is_doubted && primary.works();
+        // A virtual address, or that of a load balancer, leads to a master that has an address of its own too.
+        let is_twin_of = |primary: &Master| {
+            primary.address != master.address
+                && !master.is_own()
+                && primary.member.is_some()
+                && primary.member == master.member
+        };
+        let is_opposed =
+            |primary: &Master| primary.warns_of(master) || primary.works() && (is_doubted || is_twin_of(primary));
         master.works() && !self.seated(Seat::Primary).is_some_and(is_opposed)
     }
 

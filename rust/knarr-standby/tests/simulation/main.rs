@@ -138,6 +138,15 @@ fn an_election_moves_no_node() {
 }
 
 #[test]
+fn nodes_do_not_overload_masters_that_have_no_leader() {
+    let mut world = World::new(9, 12_000);
+    (0..MASTERS).for_each(|master| world.set_serving(master, false));
+    world.run_for(60 * SECOND);
+    assert!(world.handshakes <= 12_000, "{}", world.handshakes);
+    assert_masters_stayed_fast(&world);
+}
+
+#[test]
 fn a_node_that_alone_is_cut_off_asks_for_its_call() {
     let mut world = World::new(8, 3_000);
     world.nodes[0].cut_from = world.nodes[0].primary;
