@@ -37,7 +37,7 @@ pub use pool::{Atom, Labels, Owner, TextPool};
 pub use record::Record;
 pub use selector::Selector;
 pub use token_volume::mask_token_volumes;
-pub use tracker::Tracker;
+pub use tracker::{Scope, Tracker};
 pub use uid::Uid;
 pub use view::View;
 pub use view::subscription::{Mapping, SubscriptionId};

@@ -21,6 +21,7 @@ use crate::selector::Selector;
 use crate::token_volume::mask_token_volumes;
 use crate::uid::Uid;
 
+pub(crate) mod journal;
 mod notify;
 mod selector_index;
 pub mod subscription;
@@ -64,6 +65,7 @@ pub struct View {
     by_item: Vec<ItemIndex>,
     counts: Vec<GroupCounts>,
     subscriptions: Vec<Subscription>,
+    journal: journal::Journal,
     /// The slots that the garbage collector watches, and the changes that it has not taken yet. None if there is no
     /// garbage collector.
     ownership_changes: Option<([usize; 3], OwnershipChanges)>,
@@ -302,7 +304,7 @@ impl View {
         ids.into_iter().flatten().filter_map(|&id| self.record(id))
     }
 
-    fn record(&self, id: u32) -> Option<&Record> {
+    pub(crate) fn record(&self, id: u32) -> Option<&Record> {
         self.slab.get(id as usize)?.as_ref()
     }
 
@@ -435,6 +437,7 @@ impl View {
             self.slab.push(None);
             u32::try_from(self.slab.len() - 1).expect("fewer than 2^32 records fit any memory")
         });
+        self.journal_change(id);
         let (key, uid) = (key_hash(record.namespace, &record.name), HASH.hash_one(&record.uid));
         self.by_namespace.entry(record.namespace).or_default().insert(id);
         self.index(id, &record, &[]);
@@ -453,6 +456,7 @@ impl View {
 
     fn replace(&mut self, id: u32, record: Record) {
         let Some(old) = self.slab[id as usize].take() else { return };
+        self.journal_change(id);
         let any_changed = |slots: &[usize]| slots.iter().any(|&slot| old.slots[slot] != record.slots[slot]);
         let is_affected = |&at: &usize| self.subscriptions[at].slots.as_deref().is_none_or(any_changed);
         let subscribers: Vec<usize> = (0..self.subscriptions.len()).filter(is_affected).collect();
@@ -492,6 +496,7 @@ impl View {
         }
         self.drop_atoms(&old);
         self.free.push(id);
+        self.journal_change(id);
         self.membership_changes += 1;
     }
 

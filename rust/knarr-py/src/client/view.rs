@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use knarr_view::{Atom, Error, Feed, Mapping, Receiver, Record, Selector, SubscriptionId, TextPool, Uid};
+use knarr_view::{Atom, Error, Feed, Mapping, Receiver, Record, Scope, Selector, SubscriptionId, TextPool, Uid};
 use pyo3::create_exception;
 use pyo3::exceptions::{PyException, PyValueError};
 use pyo3::prelude::*;
@@ -263,13 +263,8 @@ impl Tracker {
         lens: &Bound<'py, Lens>,
         controller: Option<&str>,
     ) -> PyResult<(Bound<'py, PyList>, Vec<String>)> {
-        let (py, lens, controller) = (lens.py(), lens.get(), controller.map(Uid::new));
-        let view = lock(&lens.view);
-        let (changed, gone) = match &controller {
-            Some(uid) => self.0.update(view.pool(), &mut view.controlled_by(uid), None),
-            None => self.0.update(view.pool(), &mut view.all(), Some(&lens.slots)),
-        };
-        Ok((lens.build_rows(py, &view, changed)?, gone.iter().map(ToString::to_string).collect()))
+        let controller = controller.map(Uid::new);
+        self.update(lens, controller.as_ref().map_or(Scope::All(&lens.get().slots), Scope::ControlledBy))
     }
 
     /// Like `changes`, for the rows of a namespace that match a LabelSelector.
@@ -279,12 +274,20 @@ impl Tracker {
         selector: Option<&Bound<'py, PyDict>>,
         namespace: &str,
     ) -> PyResult<(Bound<'py, PyList>, Vec<String>)> {
-        let (py, lens) = (lens.py(), lens.get());
         let selector = parse_selector(selector, Selector::from_label_selector)?;
-        let view = lock(&lens.view);
-        let (changed, gone) =
-            self.0.update(view.pool(), &mut view.select(&selector, Some(namespace)).into_iter(), None);
-        Ok((lens.build_rows(py, &view, changed)?, gone.iter().map(ToString::to_string).collect()))
+        self.update(lens, Scope::Selected(&selector, namespace))
+    }
+}
+
+impl Tracker {
+    fn update<'py>(
+        &mut self,
+        lens: &Bound<'py, Lens>,
+        scope: Scope<'_>,
+    ) -> PyResult<(Bound<'py, PyList>, Vec<String>)> {
+        let view = lock(&lens.get().view);
+        let (changed, gone) = self.0.update(&view, scope);
+        Ok((lens.get().build_rows(lens.py(), &view, changed)?, gone.iter().map(ToString::to_string).collect()))
     }
 }
 
