@@ -33,6 +33,7 @@ _SELECTOR_MISMATCH: Final = ("NodeSelectorMismatch", "correct the nodeSelector o
 _SCHEDULER_FAILURES: Final = (
     ("the pod has more than", "Unschedulable", "shorten that list in the pod's spec"),
     ("required features", "Unschedulable", "upgrade the nodes, or remove the newer fields from the pod's spec"),
+    ("affinity terms conflict", *_SELECTOR_MISMATCH),
     ("anti-affinity", "PodAntiAffinity", "add nodes, run fewer replicas, or make the anti-affinity a preference"),
     ("pod affinity", "PodAffinity", "start the pods that its podAffinity selects, or make it a preference"),
     ("topology spread", "TopologySpread", "add or label nodes, raise maxSkew, or use ScheduleAnyway"),
@@ -46,7 +47,7 @@ _SCHEDULER_FAILURES: Final = (
     ("free ports", "HostPortInUse", "use another hostPort or a Service, or add a node"),
     ("taint", "UntoleratedTaint", "add a toleration to the pod, or remove the taint"),
     ("were unschedulable", "NodesCordoned", "run knarr uncordon NODE, or add a node"),
-    ("node affinity/selector", *_SELECTOR_MISMATCH),
+    (r"node affinity/selector|\[NodeAffinity\]", *_SELECTOR_MISMATCH),
     ("no nodes available", "NoNodes", "add a node"),
 )
 

@@ -38,11 +38,13 @@ pub struct Class {
     pub preemption_costs: PreemptionCosts,
     version: u64,
     used: u64,
-    /// Each entry holds the reason why no node was feasible, and the node that came closest to having the devices.
-    pub filter_failures: FailureCache<(String, Option<Ordinal>)>,
+    pub filter_failures: FailureCache<FilterFailure>,
     /// Why preemption failed. An entry also applies to pods of lower priority.
     pub preemption_failures: FailureCache<String>,
 }
+
+/// The reason why no node was feasible, and the node that came closest to having the devices.
+pub type FilterFailure = (String, Option<Ordinal>);
 
 /// The version of the state that a cached failure depends on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,6 +114,8 @@ impl<T> FailureCache<T> {
 #[derive(Debug, Default)]
 pub struct ClassCache {
     by_constraints: HashMap<Arc<SchedulingConstraints>, Class>,
+    /// Why pinned pods, which have no class, were unschedulable.
+    pinned_failures: HashMap<Arc<SchedulingConstraints>, FailureCache<FilterFailure>>,
     uses: u64,
 }
 
@@ -131,6 +135,19 @@ impl ClassCache {
         class.used = self.uses;
         class.sync_with_nodes(profile, nodes);
         class
+    }
+
+    /// The cached failures of the pinned pods with these constraints.
+    pub fn pinned_failures(&mut self, constraints: &Arc<SchedulingConstraints>) -> &mut FailureCache<FilterFailure> {
+        if self.pinned_failures.len() >= CLASSES_MAX && !self.pinned_failures.contains_key(constraints) {
+            self.pinned_failures.clear();
+        }
+        self.pinned_failures.entry(constraints.clone()).or_default()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn class_count(&self) -> usize {
+        self.by_constraints.len()
     }
 
     fn evict_oldest(&mut self) {

@@ -14,7 +14,8 @@
 //! The time to schedule a pod depends only on the number of nodes that are checked. Some filters depend only on the
 //! pod's class and on the node's labels, taints and name. Their results are kept in one bitmap per class, which is
 //! updated when a node changes. The filters that depend on the load read the columns, and run only for the nodes in
-//! that bitmap. The search stops when it has found as many feasible nodes as kube-scheduler would score.
+//! that bitmap. The search stops when it has found as many feasible nodes as kube-scheduler would score. A pod that
+//! is pinned to a few nodes, such as a DaemonSet's pod, has no class, and is checked against those nodes only.
 //!
 //! Start reading at [`Scheduler::schedule`], then [`nodes`] and [`class`]. Source: kube-scheduler,
 //! `pkg/scheduler`.
@@ -33,6 +34,7 @@ mod interner;
 mod multiset;
 pub mod nodes;
 mod ordinal;
+mod pinning;
 mod plugin_result;
 pub mod plugins;
 pub mod pod;

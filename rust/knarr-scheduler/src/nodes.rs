@@ -21,8 +21,9 @@ use crate::HashMap;
 use crate::images::Images;
 use crate::multiset::{self, Multiset};
 pub use crate::ordinal::Ordinal;
-use crate::pod::SchedulingConstraints;
 use crate::pod::disks::Disk;
+use crate::pod::spread::HOSTNAME;
+use crate::pod::{SchedulingConstraints, find_label};
 use crate::queue::Key;
 
 /// The name and labels of a node, for matching volume affinity.
@@ -77,6 +78,7 @@ pub struct Nodes {
     pub disks: Vec<Multiset<Disk>>,
     pub images: Images,
     by_name: HashMap<Str, Ordinal>,
+    by_hostname: HashMap<Str, Vec<Ordinal>>,
     free_ordinals: Vec<Ordinal>,
     changes: Vec<Ordinal>,
     /// Number of changes that were dropped from `changes`.
@@ -99,6 +101,11 @@ impl Nodes {
 
     pub fn ordinal(&self, name: &str) -> Option<Ordinal> {
         self.by_name.get(name).copied()
+    }
+
+    /// The nodes with this value of the label `kubernetes.io/hostname`.
+    pub fn with_hostname(&self, hostname: &str) -> &[Ordinal] {
+        self.by_hostname.get(hostname).map_or(&[], Vec::as_slice)
     }
 
     pub fn host(&self, at: Ordinal) -> Host<'_> {
@@ -130,13 +137,29 @@ impl Nodes {
         let moved =
             new || self.labels[i] != labels || self.taints[i] != taints || self.unschedulable[i] != unschedulable;
         if moved {
-            (self.labels[i], self.taints[i], self.unschedulable[i]) = (labels, taints, unschedulable);
+            self.set_labels(at, labels);
+            (self.taints[i], self.unschedulable[i]) = (taints, unschedulable);
             self.prefer_no_schedule.set(i, self.taints[i].iter().any(|taint| taint.effect == "PreferNoSchedule"));
             self.record_change(at);
         }
         let missing = NodeFeatures::missing_on(object);
         let features_changed = std::mem::replace(&mut self.missing_features[i], missing) != missing;
         moved || loads_changed || features_changed
+    }
+
+    fn set_labels(&mut self, at: Ordinal, labels: Vec<(Str, Str)>) {
+        let old = std::mem::replace(&mut self.labels[at.index()], labels);
+        if let Some(hostname) = find_label(&old, HOSTNAME)
+            && let Some(namesakes) = self.by_hostname.get_mut(hostname)
+        {
+            namesakes.retain(|other| *other != at);
+            if namesakes.is_empty() {
+                self.by_hostname.remove(hostname);
+            }
+        }
+        if let Some(hostname) = find_label(&self.labels[at.index()], HOSTNAME) {
+            self.by_hostname.entry(hostname.into()).or_default().push(at);
+        }
     }
 
     pub fn cordon(&mut self, at: Ordinal) {
@@ -150,7 +173,7 @@ impl Nodes {
         self.live.set(i, false);
         self.prefer_no_schedule.set(i, false);
         self.name[i] = Str::default();
-        self.labels[i].clear();
+        self.set_labels(at, Vec::new());
         self.taints[i].clear();
         (self.milli_cpu[i], self.memory[i], self.storage[i], self.pods_max[i]) = (0, 0, 0, 0);
         self.scalar[i].clear();

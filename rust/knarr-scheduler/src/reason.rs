@@ -5,6 +5,8 @@ use knarr_value::Str;
 /// Why a node was filtered out, in kube-scheduler's words.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum RejectionReason {
+    /// The pod's required affinity names other nodes, so no filter has run.
+    NotNamed,
     Unschedulable,
     NodeName,
     Taint,
@@ -38,6 +40,7 @@ pub enum RejectionReason {
 impl std::fmt::Display for RejectionReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
+            RejectionReason::NotNamed => "node(s) didn't satisfy plugin(s) [NodeAffinity]",
             RejectionReason::Unschedulable => "node(s) were unschedulable",
             RejectionReason::NodeName => "node(s) didn't match the requested node name",
             RejectionReason::Taint => "node(s) had untolerated taint(s)",

@@ -5,6 +5,7 @@ mod devices;
 mod explanation;
 mod fork;
 mod gang;
+mod pinned;
 mod place;
 mod preempt;
 
@@ -22,6 +23,7 @@ use crate::class::ClassCache;
 use crate::gang::Gangs;
 use crate::interner::Interner;
 use crate::nodes::{Nodes, Ordinal};
+use crate::pinning;
 use crate::pod::{InterPodSpec, LIST_MAX, Pod, SchedulingConstraints};
 use crate::profile::{Plugin, Profile};
 use crate::queue::{Key, Queue};
@@ -526,6 +528,7 @@ impl Scheduler {
             ..SchedulingRequest::default()
         };
         let on_all_nodes = |why: String| format!("0/{} nodes are available: {why}.", nodes.len());
+        request.find_named_nodes(profile, nodes).map_err(on_all_nodes)?;
         if pod.devices.is_some()
             && profile.is_enabled(Plugin::DynamicResources)
             && let Some(needs) =
@@ -534,17 +537,15 @@ impl Scheduler {
             Arc::make_mut(&mut request.constraints).served = needs.served_resources();
             request.devices = Some(Rc::new(needs));
         }
-        if pod.claims.is_empty() {
-            return Ok(request);
+        if !pod.claims.is_empty() {
+            let needs = volumes.requirements_of(pod, profile.is_enabled(Plugin::VolumeZone)).map_err(on_all_nodes)?;
+            let constraints = Arc::make_mut(&mut request.constraints);
+            (constraints.volumes, constraints.zones) = (needs.affinities, needs.zones);
+            request.to_attach = needs.to_attach;
+            request.exclusive = needs.exclusive;
+            request.unbound = needs.unbound;
         }
-        let needs = volumes.requirements_of(pod, profile.is_enabled(Plugin::VolumeZone));
-        let needs = needs.map_err(on_all_nodes)?;
-        let constraints =
-            SchedulingConstraints { volumes: needs.affinities, zones: needs.zones, ..(*request.constraints).clone() };
-        request.constraints = Arc::new(constraints);
-        request.to_attach = needs.to_attach;
-        request.exclusive = needs.exclusive;
-        request.unbound = needs.unbound;
+        request.candidates = pinning::candidates(profile, nodes, &request.constraints);
         Ok(request)
     }
 

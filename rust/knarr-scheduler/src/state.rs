@@ -8,6 +8,7 @@ use knarr_value::Str;
 use crate::attachments::{Attachment, ClaimName};
 use crate::devices::{DeviceRequest, Devices};
 use crate::nodes::{Nodes, Ordinal};
+use crate::pinning;
 use crate::plugin_result::PluginResult;
 use crate::pod::{FamilyId, Pod, SchedulingConstraints};
 use crate::profile::Profile;
@@ -41,9 +42,28 @@ pub struct SchedulingRequest {
     pub unbound: Vec<ClaimName>,
     pub devices: Option<Rc<DeviceRequest>>,
     pub plugin_results: Option<Arc<[PluginResult]>>,
+    /// The nodes that the required affinity names, in ascending order. None if it allows any name.
+    pub named_nodes: Option<Vec<Ordinal>>,
+    /// The few nodes to which the pod is pinned, in ascending order. With these, the pod has no class.
+    pub candidates: Option<Vec<Ordinal>>,
 }
 
 impl SchedulingRequest {
+    /// Finds the nodes that the pod's affinity names. Fails if the names contradict each other.
+    pub fn find_named_nodes(&mut self, profile: &Profile, nodes: &Nodes) -> Result<(), String> {
+        let names = pinning::required_names(profile, &self.constraints);
+        if names.as_ref().is_some_and(Vec::is_empty) && !nodes.is_empty() {
+            return Err("pod affinity terms conflict".into());
+        }
+        self.named_nodes = names.map(|names| pinning::ordinals_of(nodes, &names));
+        Ok(())
+    }
+
+    /// The nodes on which kube-scheduler would run the filters.
+    pub fn filtered_nodes(&self, nodes: &Nodes) -> Vec<Ordinal> {
+        self.named_nodes.clone().unwrap_or_else(|| nodes.live.ones().map(|index| Ordinal(index as u32)).collect())
+    }
+
     /// Whether volumes, devices or external plugins affect this pod. If so, the pod's class alone does not determine
     /// which nodes fit.
     pub fn has_pod_specific_constraints(&self) -> bool {

@@ -85,6 +85,9 @@ pub fn passes_load_filters(state: &ClusterState, at: Ordinal, request: &Scheduli
 
 /// Returns the reasons of the first plugin that rejects the node, or none if it fits.
 pub fn rejection_reasons(state: &ClusterState, at: Ordinal, request: &SchedulingRequest) -> Vec<RejectionReason> {
+    if request.named_nodes.as_ref().is_some_and(|named| named.binary_search(&at).is_err()) {
+        return vec![RejectionReason::NotNamed];
+    }
     let ClusterState { profile, nodes, relations, .. } = state;
     let SchedulingRequest { constraints, rules, .. } = request;
     let of = |plugin: Plugin| -> Vec<RejectionReason> {

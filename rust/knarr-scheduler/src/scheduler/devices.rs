@@ -216,7 +216,7 @@ impl Scheduler {
         let request = request?;
         let devices = request.devices.as_ref().filter(|devices| devices.has_allocated_claims())?;
         let mut obstructing = BTreeSet::new();
-        for at in self.state.nodes.live.ones().map(|index| Ordinal(index as u32)) {
+        for at in request.candidates.clone().unwrap_or_else(|| request.filtered_nodes(&self.state.nodes)) {
             let mut claims = devices.unavailable_claims(self.state.nodes.host(at)).peekable();
             if claims.peek().is_some()
                 && rejection_reasons(&self.state, at, request) == [RejectionReason::DevicesElsewhere]

@@ -7,7 +7,7 @@ use knarr_value::{Str, Value};
 
 use super::Scheduler;
 use crate::HashMap;
-use crate::class::{Class, StateVersion};
+use crate::class::{Class, FilterFailure, StateVersion};
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::{
     self, RejectionReason, allocated, balanced_allocation, image_locality, inter_pod_affinity, node_affinity,
@@ -25,7 +25,7 @@ const FEASIBLE_PERCENT_MIN: usize = 5;
 /// Buffers that are reused between decisions.
 #[derive(Debug, Default)]
 pub(super) struct ScratchBuffers {
-    open: FixedBitSet,
+    pub open: FixedBitSet,
     /// The nodes that were found to fit.
     pub feasible: Vec<Ordinal>,
     pub scores: Vec<i64>,
@@ -45,6 +45,9 @@ impl Scheduler {
         first: Option<Ordinal>,
         is_cacheable: bool,
     ) -> Result<Ordinal, String> {
+        if request.candidates.is_some() {
+            return self.select_candidate(request, priority, first, is_cacheable);
+        }
         let current_version = self.state_version(request);
         let ClusterState { profile, nodes, .. } = &self.state;
         let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
@@ -113,8 +116,22 @@ impl Scheduler {
         StateVersion { openings: self.openings, rules, changes, devices }
     }
 
+    /// Sets `scratch.open` to the nodes that pass the static filters.
+    pub(super) fn open_admitted_nodes(&mut self, request: &SchedulingRequest) {
+        let ClusterState { profile, nodes, .. } = &self.state;
+        let open = &mut self.scratch.open;
+        let Some(candidates) = &request.candidates else {
+            return open
+                .clone_from(&self.profiles[request.profile].1.get(profile, nodes, &request.constraints).admitted);
+        };
+        let passes = |at: &&Ordinal| plugins::passes_static_filters(profile, nodes, **at, &request.constraints);
+        open.clear();
+        open.grow(nodes.column_len());
+        candidates.iter().filter(passes).for_each(|at| open.insert(at.index()));
+    }
+
     /// Applies the inter-pod filters. A node must pass both with and without the pods nominated for it.
-    fn filter_by_relations(&mut self, request: &SchedulingRequest, nominations: &[(Ordinal, Arc<Pod>)]) {
+    pub(super) fn filter_by_relations(&mut self, request: &SchedulingRequest, nominations: &[(Ordinal, Arc<Pod>)]) {
         let ClusterState { nodes, relations, .. } = &mut self.state;
         let open = &mut self.scratch.open;
         relations.filter_nodes(&request.rules, open);
@@ -134,9 +151,14 @@ impl Scheduler {
     pub(super) fn score(&mut self, request: &SchedulingRequest) {
         let ClusterState { profile, nodes, .. } = &self.state;
         let ScratchBuffers { feasible, scores, .. } = &mut self.scratch;
-        let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
         scores.clear();
-        scores.extend(feasible.iter().map(|at| i64::from(load_score(class, profile, nodes, *at))));
+        if request.candidates.is_some() {
+            let score = |at: &Ordinal| i64::from(compute_load_score(profile, nodes, *at, &request.constraints));
+            scores.extend(feasible.iter().map(score));
+        } else {
+            let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
+            scores.extend(feasible.iter().map(|at| i64::from(load_score(class, profile, nodes, *at))));
+        }
         self.add_scores(request);
     }
 
@@ -212,7 +234,7 @@ impl Scheduler {
     }
 
     /// Picks the node with the highest score, and breaks ties randomly.
-    fn pick_best_node(&mut self) -> Ordinal {
+    pub(super) fn pick_best_node(&mut self) -> Ordinal {
         let ScratchBuffers { feasible, scores, .. } = &self.scratch;
         let highest = scores.iter().copied().max().unwrap_or(0);
         let ties = scores.iter().filter(|score| **score == highest).count() as u64;
@@ -232,9 +254,7 @@ impl Scheduler {
         let profile = self.profile_of(&pod).unwrap_or(0);
         self.state.profile = self.profiles[profile].0.clone();
         let found = self.build_request(&pod).map(|request| {
-            let ClusterState { profile, nodes, .. } = &self.state;
-            let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
-            self.scratch.open.clone_from(&class.admitted);
+            self.open_admitted_nodes(&request);
             self.filter_by_relations(&request, &[]);
             let state = &self.state;
             let ScratchBuffers { open, feasible, .. } = &mut self.scratch;
@@ -319,16 +339,20 @@ impl Iterator for WrappingOnes<'_> {
 
 /// Builds kube-scheduler's message for an unschedulable pod: the number of nodes, and how many were excluded for each
 /// reason. Also returns the node that came closest to satisfying the pod's device requests.
-fn unschedulable_message(state: &ClusterState, request: &SchedulingRequest) -> (String, Option<Ordinal>) {
+pub(super) fn unschedulable_message(state: &ClusterState, request: &SchedulingRequest) -> FilterFailure {
     if state.nodes.is_empty() {
         return ("no nodes available to schedule pods".into(), None);
     }
     let mut counts: HashMap<RejectionReason, usize> = HashMap::default();
     let mut without_devices = Vec::new();
-    for index in state.nodes.live.ones() {
-        for reason in plugins::rejection_reasons(state, Ordinal(index as u32), request) {
+    let filtered = request.filtered_nodes(&state.nodes);
+    if filtered.len() < state.nodes.len() {
+        counts.insert(RejectionReason::NotNamed, state.nodes.len() - filtered.len());
+    }
+    for at in filtered {
+        for reason in plugins::rejection_reasons(state, at, request) {
             if matches!(reason, RejectionReason::Devices | RejectionReason::InvalidDevicePool) {
-                without_devices.push(Ordinal(index as u32));
+                without_devices.push(at);
             }
             *counts.entry(reason).or_default() += 1;
         }
@@ -341,7 +365,7 @@ fn unschedulable_message(state: &ClusterState, request: &SchedulingRequest) -> (
 
 /// Extends a failure message with the devices that are missing. The added text names the pod's claim, so it is not
 /// cached.
-fn add_shortage(state: &ClusterState, request: &SchedulingRequest, failure: &(String, Option<Ordinal>)) -> String {
+pub(super) fn add_shortage(state: &ClusterState, request: &SchedulingRequest, failure: &FilterFailure) -> String {
     let (message, closest) = failure;
     let Some((needs, at)) = request.devices.as_ref().zip(*closest) else { return message.clone() };
     let shortages: Vec<_> = state.devices.shortages(needs, &state.nodes, at).iter().map(ToString::to_string).collect();

@@ -152,21 +152,30 @@ impl Scheduler {
         is_cacheable: bool,
     ) -> Result<(Ordinal, Vec<Assignment>), String> {
         let current_version = request.map_or_default(|request| self.state_version(request));
-        let Scheduler { state, profiles, pods, budgets, start, .. } = self;
+        if let Some(request) = request {
+            self.open_admitted_nodes(request);
+        }
+        let Scheduler { state, profiles, pods, budgets, start, scratch, .. } = self;
+        let mut class = request
+            .filter(|request| request.candidates.is_none())
+            .map(|request| profiles[request.profile].1.get(&state.profile, &state.nodes, &request.constraints));
         let mut reasons: HashMap<String, usize> = HashMap::default();
         let mut found: Vec<(Ordinal, PreemptionCost)> = Vec::new();
         let mut examined = 0;
         if let Some(request) = request {
-            let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.constraints);
-            if let Some(message) = class.preemption_failures.get(current_version, priority).filter(|_| is_cacheable) {
+            let failure = class.as_ref().and_then(|class| class.preemption_failures.get(current_version, priority));
+            if let Some(message) = failure.filter(|_| is_cacheable) {
                 return Err(message.to_owned());
             }
             // Cache the cost only if it depends on nothing but the class and the node.
             let caches_cost = request.rules.is_empty() && !request.has_pod_specific_constraints();
-            class.preemption_costs.clear_if_stale((priority, budgets.version), &state.nodes);
+            let mut costs = class.as_mut().filter(|_| caches_cost).map(|class| &mut class.preemption_costs);
+            if let Some(costs) = &mut costs {
+                costs.clear_if_stale((priority, budgets.version), &state.nodes);
+            }
             let wanted = preemption::candidate_nodes_to_find(&state.profile, state.nodes.len());
-            for at in iter_set_bits_from(&class.admitted, *start).map(|index| Ordinal(index as u32)) {
-                if let Some(cost) = class.preemption_costs.get(&state.nodes, at).filter(|_| caches_cost) {
+            for at in iter_set_bits_from(&scratch.open, *start).map(|index| Ordinal(index as u32)) {
+                if let Some(cost) = costs.as_ref().and_then(|costs| costs.get(&state.nodes, at)) {
                     examined += 1;
                     found.push((at, cost));
                     if has_enough_candidates(&found, wanted) {
@@ -200,8 +209,8 @@ impl Scheduler {
                 match preemption::select_victims(state, at, request, lower, budgets) {
                     Ok(victims) => {
                         found.push((at, victims.cost()));
-                        if caches_cost {
-                            class.preemption_costs.put(&state.nodes, at, victims.cost());
+                        if let Some(costs) = &mut costs {
+                            costs.put(&state.nodes, at, victims.cost());
                         }
                     }
                     Err(lacks) => {
@@ -226,8 +235,7 @@ impl Scheduler {
             reasons.insert(NOT_HELPFUL.into(), nodes.len() - examined);
         }
         let message = format_reasons(nodes.len(), reasons);
-        if let Some(request) = request.filter(|request| is_cacheable && request.shares_failures()) {
-            let class = profiles[request.profile].1.get(&state.profile, nodes, &request.constraints);
+        if let Some(class) = class.filter(|_| is_cacheable && request.is_some_and(SchedulingRequest::shares_failures)) {
             class.preemption_failures.put(current_version, priority, message.clone());
         }
         Err(message)
