@@ -13,13 +13,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::support::{Client, World, next_piece, text};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
+const PROXY: &str = "system:kube-proxy";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// A server and its users `busy` and `other`. The user `root` may do everything.
 async fn world(limits: FlowLimits) -> (World, Client, Client) {
     let world = World::start("127.0.0.1:0", FlowLimits { wait: Duration::from_millis(20), ..limits });
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
-    for (name, resource) in [("busy", "configmaps"), ("other", "configmaps"), ("root", "*")] {
+    for (name, resource) in [("busy", "configmaps"), ("other", "configmaps"), (PROXY, "configmaps"), ("root", "*")] {
         let metadata = format!(r#""metadata":{{"name":"{name}"}}"#);
         let role =
             format!(r#"{{{metadata},"rules":[{{"apiGroups":["*"],"resources":["{resource}"],"verbs":["*"]}}]}}"#);
@@ -224,5 +225,25 @@ fn a_resumed_watch_opens_without_a_thread_for_expensive_requests() {
         for expensive in ["resourceVersion=0", &with_objects, &format!("{seen}&labelSelector=a")] {
             assert!(watch(expensive, Duration::from_millis(100)).await.is_err(), "{expensive} has opened inline");
         }
+    });
+}
+
+#[test]
+fn a_service_proxy_lists_a_small_namespace_without_a_thread_for_expensive_requests() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
+    runtime.block_on(async {
+        let (world, client, _) = world(FlowLimits::default()).await;
+        let (_release, blocked) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || blocked.recv());
+        let proxy = user(&world, PROXY);
+        let list = |wait: Duration| tokio::time::timeout(wait, proxy.response("GET", MAPS, &[], ""));
+        assert_eq!(list(Duration::from_secs(60)).await.expect("it needs no thread").status(), 200);
+
+        let half = "x".repeat(knarr_base::limits::INLINE_BYTES_MAX / 2);
+        let map = format!(r#"{{"metadata":{{"generateName":"half-"}},"data":{{"key":"{half}"}}}}"#);
+        for _ in 0..2 {
+            assert_eq!(client.ask("POST", MAPS, &[JSON], &map).await.0, 201);
+        }
+        assert!(list(Duration::from_millis(100)).await.is_err(), "a large namespace was listed inline");
     });
 }

@@ -127,7 +127,11 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
             // A list that selects one name or one node counts as cheap only for nodes, their service proxies and
             // administrators. A tenant can make such a list expensive, by creating many large objects for one node.
             let is_system = |group: &String| group == "system:nodes" || group == knarr_authz::MASTERS;
-            !(narrow && (request.user.groups.iter().any(is_system) || request.user.name == "system:kube-proxy"))
+            let is_proxy = request.user.name == "system:kube-proxy";
+            // All service proxies are one user, with one share of the threads. Each lists a new pod's NetworkPolicies.
+            let is_cheap = narrow && (is_proxy || request.user.groups.iter().any(is_system))
+                || is_proxy && lists_small_namespace(machinery, request);
+            !is_cheap
         }
         Verb::DeleteCollection => true,
         Verb::Create | Verb::Update | Verb::Patch | Verb::Delete => {
@@ -142,6 +146,23 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
                 || machinery.may_evaluate_expressions(&kind.group, &kind.plural, Some(&request.subresource))
         }
     }
+}
+
+/// Whether a request lists the current objects of one namespace, and these are few.
+fn lists_small_namespace(machinery: &Machinery, request: &Request) -> bool {
+    let options = &request.options;
+    let is_current = options.resource_version.is_empty() && options.continue_token.is_empty();
+    let has_selector = !options.label_selector.is_empty() || !options.field_selector.is_empty();
+    if request.verb != Verb::List || request.namespace.is_empty() || !is_current || has_selector {
+        return false;
+    }
+    let (from, to) = request.kind.range(&request.namespace);
+    let mut bytes = 0;
+    let visited = machinery.store().visit_held(KeySpace::Cluster, &from, &to, None, &mut |_, record| {
+        bytes += record.value_len();
+        bytes <= INLINE_BYTES_MAX
+    });
+    visited.is_ok() && bytes <= INLINE_BYTES_MAX
 }
 
 /// Whether a watch starts from a revision that the hub's ring still covers, and has little to catch up on.
