@@ -58,7 +58,7 @@ class DeletionOrder:
         return len(self._node_of)
 
     def is_valid(self, owner: ObjectRow, related: set[str], min_ready: int, now: datetime) -> bool:
-        is_same = (owner.uid, related, min_ready) == (self._uid, self._trackers.keys(), self._min_ready)
+        is_same = (owner.uid, related, min_ready) == (self._uid, set(self._trackers), self._min_ready)
         return is_same and 0 <= (now - self._made).total_seconds() < _AGES_SECONDS_MAX
 
     def first(self, views: Views, count: int, now: datetime) -> list[Pod]:
