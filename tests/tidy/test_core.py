@@ -44,6 +44,7 @@ IMPORTERS = {
     "apiserver/audit/__init__.py": "the start of the audit log",
     "apiserver/audit/backend.py": "the queues of audit events",
     "client/audit_files.py": "the transport to the audit webhook",
+    "client/feed.py": "the feed of an agent",
     "client/follow.py": "views that the transport feeds",
     "client/http.py": "the client's transport",
     "client/looping.py": "how an event loop hears of the transport",
