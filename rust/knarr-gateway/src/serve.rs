@@ -178,8 +178,9 @@ impl Gateway {
         }
         let permitted = pin!(self.recheck_if_stale(|| self.authorize_sender(&sender, parts, info, open, trail)));
         let user = run_fairly(account_of(&client), permitted).await?;
-        let client =
-            if Arc::ptr_eq(&user, &sender) { client } else { self.clients.find_or_create(&user, peer.address.ip()) };
+        // All service proxies are one user, and may share an address. So each counts as the node that impersonates it.
+        let is_sender = Arc::ptr_eq(&user, &sender) || user.name == clients::SERVICE_PROXY;
+        let client = if is_sender { client } else { self.clients.find_or_create(&user, peer.address.ip()) };
         Ok((user, client))
     }
 

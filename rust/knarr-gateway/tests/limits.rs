@@ -247,3 +247,22 @@ fn a_service_proxy_lists_a_small_namespace_without_a_thread_for_expensive_reques
         assert!(list(Duration::from_millis(100)).await.is_err(), "a large namespace was listed inline");
     });
 }
+
+#[tokio::test]
+async fn service_proxies_at_one_address_count_as_those_who_impersonate_them() {
+    let (world, busy, other) = world(FlowLimits { streams: 1, ..FlowLimits::default() }).await;
+    let rule =
+        format!(r#"{{"apiGroups":[""],"resources":["users"],"verbs":["impersonate"],"resourceNames":["{PROXY}"]}}"#);
+    let role = format!(r#"{{"metadata":{{"name":"as-proxy"}},"rules":[{rule}]}}"#);
+    let binding = r#"{"metadata":{"name":"as-proxy"},"roleRef":{"kind":"ClusterRole","name":"as-proxy"},
+        "subjects":[{"kind":"Group","name":"system:authenticated"}]}"#;
+    for (plural, body) in [("clusterroles", role.as_str()), ("clusterrolebindings", binding)] {
+        let path = format!("/apis/rbac.authorization.k8s.io/v1/{plural}");
+        assert_eq!(world.admin().ask("POST", &path, &[JSON], body).await.0, 201);
+    }
+    let path = format!("{MAPS}?watch=1");
+    let watch = async |client: &Client| client.response("GET", &path, &[("impersonate-user", PROXY)], "").await;
+    let open = [watch(&busy).await, watch(&other).await];
+    assert_eq!(open.each_ref().map(Response::status), [200, 200]);
+    assert_rejected(watch(&busy).await, "1 watches and streams for one client").await;
+}

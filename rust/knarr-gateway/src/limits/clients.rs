@@ -26,6 +26,7 @@ use crate::limits::open_files::{connection_capacity, files_max};
 use crate::limits::shares::{prune_if_full, tenant_key};
 use crate::query::Query;
 
+pub const SERVICE_PROXY: &str = "system:kube-proxy";
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 /// A watch keeps its selectors in memory, so this many bytes of selector text count as one additional watch.
 const SELECTOR_BYTES_PER_WATCH: usize = 256;

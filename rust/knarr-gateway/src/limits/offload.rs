@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::audit;
+use crate::limits::clients::SERVICE_PROXY;
 use crate::limits::shares::FairSharePool;
 use crate::request_info::RequestInfo;
 
@@ -126,12 +127,8 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
             let narrow = info.selected_name().is_some() || info.selected_node().is_some();
             // A list that selects one name or one node counts as cheap only for nodes, their service proxies and
             // administrators. A tenant can make such a list expensive, by creating many large objects for one node.
-            let is_system = |group: &String| group == "system:nodes" || group == knarr_authz::MASTERS;
-            let is_proxy = request.user.name == "system:kube-proxy";
-            // All service proxies are one user, with one share of the threads. Each lists a new pod's NetworkPolicies.
-            let is_cheap = narrow && (is_proxy || request.user.groups.iter().any(is_system))
-                || is_proxy && lists_small_namespace(machinery, request);
-            !is_cheap
+            let is_cheap = narrow || request.user.name == SERVICE_PROXY && lists_small_namespace(machinery, request);
+            !(is_cheap && is_system(&request.user))
         }
         Verb::DeleteCollection => true,
         Verb::Create | Verb::Update | Verb::Patch | Verb::Delete => {
@@ -148,7 +145,14 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
     }
 }
 
-/// Whether a request lists the current objects of one namespace, and these are few.
+/// Whether the user is a node, a service proxy or an administrator.
+fn is_system(user: &User) -> bool {
+    let is_system_group = |group: &String| group == "system:nodes" || group == knarr_authz::MASTERS;
+    user.name == SERVICE_PROXY || user.groups.iter().any(is_system_group)
+}
+
+/// Whether a request lists the current objects of one namespace, and these are few. Service proxies list the
+/// NetworkPolicies of each new pod, and as one user they have only one share of the threads.
 fn lists_small_namespace(machinery: &Machinery, request: &Request) -> bool {
     let options = &request.options;
     let is_current = options.resource_version.is_empty() && options.continue_token.is_empty();
@@ -174,7 +178,8 @@ fn is_cheap_resumption(machinery: &Machinery, request: &Request) -> bool {
         return false;
     }
     let decodes_changes = selector_bytes > 0 || !options.changed_fields.is_empty();
-    let changes_max = if decodes_changes { 0 } else { INLINE_CHANGES_MAX };
+    // The nodes use the same few selectors, so the hub matches a change only once for all of them.
+    let changes_max = if decodes_changes && !is_system(&request.user) { 0 } else { INLINE_CHANGES_MAX };
     machinery.hub().changes_after(request.kind.resource, Revision(from)).is_some_and(|changes| changes <= changes_max)
 }
 
