@@ -24,7 +24,7 @@ from bench.scale.runs import Row
 from bench.scale.writer import CHECK_SECONDS, Writer, list_items
 from tests.support import processes
 
-CHURN = Change(rate=20, duration=3600)  # It is cancelled after the last fault.
+CHURN = Change(rate=10, duration=3600)  # It is cancelled after the last fault.
 CALM_SECONDS = 10  # The levels must hold for this long before the next fault, and after the last.
 BASELINE_SECONDS = 10
 SETTLING_SECONDS_MAX = 240

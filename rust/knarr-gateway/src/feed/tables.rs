@@ -177,7 +177,7 @@ impl SharedTable {
                 }
                 () = async { sleep_until(next_tick).await; changed.0.notified().await } => {
                     last_tick = Instant::now();
-                    next_tick = last_tick + self.waves.period();
+                    next_tick = last_tick + self.waves.tick_period();
                     builder = run_blocking(move || table.tick(builder, &waker)).await?;
                 }
                 () = sleep_until(closes_at), if is_unread => {

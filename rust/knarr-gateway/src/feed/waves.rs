@@ -1,8 +1,8 @@
 //! Paces the ticks of the tables, and wakes the feeds after them.
 //!
-//! A wave wakes every feed once, in portions that are spread over the period of the ticks. A woken feed sends what all
-//! its tables have by then, in one write. So the cost of a master depends on its feeds and the period, and not on how
-//! much changes. A change waits at most one period for its tick, and one more for its feed's portion.
+//! A wave wakes every feed once, in portions that are spread over a period. A woken feed sends what all its tables
+//! have by then, in one write. So the cost of a master depends on its feeds and the period, and not on how much
+//! changes. A change waits at most a quarter of the period for its tick, and a whole one for its feed's portion.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +14,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The shortest time between two ticks of a table. The first change after a pause is sent at once.
+/// The shortest time between two waves, or two ticks of a table. The first change after a pause is sent at once.
 const PERIOD_MIN: Duration = Duration::from_millis(10);
-/// 1.5 s for 10,000 nodes: two periods stay within the service level of 5 s.
-const PERIOD_PER_NODE: Duration = Duration::from_micros(150);
+/// 3 s for 10,000 nodes: with the wait for a tick, that stays within the service level of 5 s.
+const PERIOD_PER_NODE: Duration = Duration::from_micros(300);
 /// Shortens the period if most Nodes have no feed, as with kubelets. One of three masters has a third of the feeds.
-const PERIOD_PER_FEED: Duration = Duration::from_micros(450);
+const PERIOD_PER_FEED: Duration = Duration::from_micros(900);
+/// A tick is encoded once, but a wave costs a write for each feed. So ticks are the more frequent.
+const TICKS_PER_WAVE: u32 = 4;
 /// The feeds that are woken at once. Each takes about 50 us, so a request waits less than 2 ms.
 const PORTION: usize = 32;
 const NODES_COUNTED_EVERY: Duration = Duration::from_secs(10);
@@ -63,7 +65,12 @@ impl Waves {
     }
 
     /// The time between two ticks of a table.
-    pub fn period(&self) -> Duration {
+    pub fn tick_period(&self) -> Duration {
+        (self.period() / TICKS_PER_WAVE).max(PERIOD_MIN)
+    }
+
+    /// The time that a wave takes.
+    fn period(&self) -> Duration {
         let feeds = self.feeds.lock().len() as u32;
         period_for(feeds, || {
             let count = || self.store.count(KeySpace::Cluster, b"core/nodes/", b"core/nodes0", None).unwrap_or(0);
@@ -109,7 +116,7 @@ mod tests {
     fn the_period_grows_with_the_nodes_that_have_feeds() {
         let milliseconds = |(feeds, nodes)| period_for(feeds, || nodes).as_millis();
         let clusters = [(1, 1), (3, 50_000), (3_334, 10_000), (10_000, 10_000), (25_000, 50_000), (1_000, 50_000)];
-        assert_eq!(clusters.map(milliseconds), [10, 10, 1_500, 1_500, 7_500, 450]);
+        assert_eq!(clusters.map(milliseconds), [10, 10, 3_000, 3_000, 15_000, 900]);
     }
 
     #[derive(Default)]
