@@ -256,14 +256,16 @@ def test_the_files_of_a_0_5_container_stop_the_release(site):
 
 
 def test_the_files_of_several_replicas_stop_the_release(site, monkeypatch):
-    pod = site.run_as_release_0_5(scale=2)
+    site.run_as_release_0_5(scale=2)
+    eventually(lambda: len(site.stored.pods()) == 2)
     site.config = {"Volumes": {"/data": {}}}
     made = site.converted(scale=2)
     monkeypatch.setattr(image_data, "fetch_facts", AsyncMock(side_effect=ApiError(403, "Forbidden", "you may not")))
     with pytest.raises(Refusal, match="does not tell: you may not"):
         refuse_losing_image_data(site.stored, made)
     written = Facts(None, False, [], {}, troubles=(Trouble("data-in-image-volume", "web", "/data", "", "/data/rows"),))
-    monkeypatch.setattr(image_data, "fetch_facts", AsyncMock(return_value={pod["metadata"]["uid"]: written}))
+    facts = {pod["metadata"]["uid"]: written for pod in site.stored.pods()}
+    monkeypatch.setattr(image_data, "fetch_facts", AsyncMock(return_value=facts))
     with pytest.raises(Refusal, match="web has written /data/rows"):
         refuse_losing_image_data(site.stored, made)
 
