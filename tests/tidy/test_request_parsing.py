@@ -27,18 +27,22 @@ def files_with(pattern: str, places: tuple[str, ...]) -> set[str]:
     ("pattern", "places", "readers"),
     [
         # The entry points of the two servers. The proxy takes only the host from the URL. Audit records it.
-        # The drain counts the connections of nodes by it, after the response is complete.
+        # A feed builds each subscription's request for serve.rs, and gives the node's pods their priority.
         (
             r"(?<!event)\.uri\b(?!\([^)]|\.authority\(\))|RequestInfo::parse",
             GATEWAY,
-            {"serve.rs", "node_server.rs", "mod.rs", "trail.rs", "drain.rs"},
+            {"serve.rs", "node_server.rs", "mod.rs", "trail.rs", "request.rs", "subscription.rs"},
         ),
         (r"Query::parse", GATEWAY, {"request_info.rs", "node_server.rs"}),
         # Impersonation decodes the names of headers.
         (r"query::(?:decode|\{[^}]*\bdecode\b)", GATEWAY, {"request_info.rs", "node_server.rs", "impersonate.rs"}),
         # The raw path selects routes that are no resources. The proxies forward it and build links with it.
-        # Authentication and audit compare it with their lists of paths.
-        (r"\b(?:info|target|request)\.path\b(?!\()", GATEWAY, {"serve.rs", "endpoint.rs", "mod.rs", "proxy.rs"}),
+        # Authentication and audit compare it with their lists of paths, and a feed with those of its tables.
+        (
+            r"\b(?:info|target|request)\.path\b(?!\()",
+            GATEWAY,
+            {"serve.rs", "endpoint.rs", "mod.rs", "proxy.rs", "health.rs", "request.rs"},
+        ),
         # The audit webhook parses the URL of its receiver, and the trial of an admission webhook that of its server.
         (r"\b(?:parse_qsl?|urlsplit|urlparse|unquote)\b", PYTHON_SERVERS, {"webhook.py", "webhook_trial.py"}),
         (r"path\.(?:split|r?partition|[lr]?strip|startswith)\(", PYTHON_SERVERS[1:], {"access.py"}),
