@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use knarr_base::{Disk, DiskError, DiskErrorKind, LogIndex, MemberId, Net, Rng, Term, limits};
+use knarr_base::{Disk, LogIndex, MemberId, Net, Rng, Term, limits};
 use raft::eraftpb::{Entry as RaftEntry, EntryType, Message, MessageType, SnapshotMetadata};
-use raft::{Config, INVALID_ID, RawNode, SnapshotStatus, StateRole};
+use raft::{Config, INVALID_ID, RawNode, StateRole};
 
 use crate::checkpoint::Checkpoint;
 use crate::error::{LogError, OpenError};
@@ -29,7 +29,7 @@ use crate::log::{Entry, Log, LogContents, LogOptions, StoredHardState, oldest_se
 use crate::membership::{Change, Membership};
 use crate::message::{self, Malformed, acknowledges_past_log_end, rejects_confirmed_entries};
 use crate::metadata::Snapshot;
-use crate::snapshot::{ReceivedSnapshot, install_snapshot, load_newest, open_newest, remove_incoming_snapshots};
+use crate::snapshot::{ReceivedSnapshot, install_snapshot, load_newest, remove_incoming_snapshots};
 use crate::storage::{LogTail, build_tail, entry_from_raft, to_raft_metadata};
 
 /// The options for opening a group.
@@ -121,6 +121,8 @@ pub struct Group {
     newest_snapshot: Option<Snapshot>,
     /// The index of the snapshot that is being written.
     pending_snapshot: Option<LogIndex>,
+    /// The members that were sent a snapshot and have not installed it yet, each with the term in which it was sent.
+    installing: BTreeMap<MemberId, Term>,
     /// Bytes in the log when the last snapshot began.
     snapshot_at_bytes: u64,
     /// Bytes in the log when it was opened.
@@ -210,6 +212,7 @@ impl Group {
             changes: Vec::new(),
             newest_snapshot: pages.is_some().then_some(snapshot),
             pending_snapshot: None,
+            installing: BTreeMap::new(),
             started_bytes,
             absent_bytes_max: 0,
             lost_entry: None,
@@ -431,11 +434,6 @@ impl Group {
         self.node.report_unreachable(id.0);
     }
 
-    /// Reports whether the snapshot for `id` arrived.
-    pub fn report_snapshot(&mut self, id: MemberId, delivered: bool) {
-        self.node.report_snapshot(id.0, if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
-    }
-
     /// Hands over leadership to the voter with the longest log. Proposals are refused meanwhile. Returns false if this
     /// member does not lead, or if no other member responds.
     pub fn transfer_leadership(&mut self) -> bool {
@@ -510,20 +508,9 @@ impl Group {
             return Ok(());
         }
         for message in messages {
-            let to = MemberId(message.to);
-            if message.msg_type != MessageType::MsgSnapshot {
-                net.send(to, message::encode(message, None));
-                continue;
-            }
-            let index = LogIndex(message.get_snapshot().get_metadata().index);
-            match &self.newest_snapshot {
-                Some(newest) if newest.index == index => match open_newest(&*self.disk, index) {
-                    Ok(file) => net.send_file(to, message::encode(message, Some(newest)), file),
-                    // A newer snapshot has just replaced this file. Report a failure, so that Raft tries again.
-                    Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => self.report_snapshot(to, false),
-                    Err(error) => return Err(error.into()),
-                },
-                _ => self.report_snapshot(to, false),
+            match message.msg_type {
+                MessageType::MsgSnapshot => self.send_snapshot(message, net)?,
+                _ => net.send(MemberId(message.to), message::encode(message, None)),
             }
         }
         net.flush();

@@ -350,7 +350,9 @@ impl<R> Replica<R> {
         // A learner without any entry has not caught up, however short the log: it may need a large snapshot.
         let last = self.group.last_index().0;
         let caught_up = |lag: u64| lag <= PROMOTION_LAG_MAX && lag < last;
-        let near = |other: &MemberStatus| other.is_active && other.lag.is_some_and(caught_up);
+        let near = |other: &MemberStatus| {
+            other.is_active && other.lag.is_some_and(caught_up) && !self.group.is_installing_snapshot(other.member.id)
+        };
         let learner = self.members().into_iter().find(|other| !other.member.voter && near(other));
         if let Some(learner) = learner {
             // Raft drops the proposal while another change is in progress; the next tick retries it.

@@ -1,11 +1,15 @@
-//! When a [`Group`] takes a snapshot, and how it removes the part of the log that the snapshot covers.
+//! When a [`Group`] takes a snapshot, how it sends one, and how it removes the part of the log that one covers.
 
-use knarr_base::DiskError;
+use knarr_base::{DiskError, DiskErrorKind, LogIndex, MemberId, Net};
+use raft::SnapshotStatus;
+use raft::eraftpb::Message;
 
 use super::Group;
 use crate::error::LogError;
 use crate::log::ensure_spare_segment;
+use crate::message;
 use crate::metadata::Snapshot;
+use crate::snapshot::open_newest;
 use crate::storage::to_raft_metadata;
 
 impl Group {
@@ -40,6 +44,38 @@ impl Group {
             self.newest_snapshot = Some(snapshot.clone());
         }
         Ok(self.log.remove_segments_through(snapshot.index.0)?)
+    }
+
+    /// Sends the newest snapshot with the message that offers it.
+    pub(super) fn send_snapshot(&mut self, message: Message, net: &mut dyn Net) -> Result<(), LogError> {
+        let to = MemberId(message.to);
+        let index = LogIndex(message.get_snapshot().get_metadata().index);
+        match &self.newest_snapshot {
+            Some(newest) if newest.index == index => match open_newest(&*self.disk, index) {
+                Ok(file) => {
+                    net.send_file(to, message::encode(message, Some(newest)), file);
+                    self.installing.insert(to, self.term());
+                }
+                // A newer snapshot has just replaced this file. Report a failure, so that Raft tries again.
+                Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => self.report_snapshot(to, false),
+                Err(error) => return Err(error.into()),
+            },
+            _ => self.report_snapshot(to, false),
+        }
+        Ok(())
+    }
+
+    /// Reports whether the snapshot for `id` has arrived and is installed.
+    pub fn report_snapshot(&mut self, id: MemberId, delivered: bool) {
+        self.installing.remove(&id);
+        self.node.report_snapshot(id.0, if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
+    }
+
+    /// Whether a member is busy with a snapshot from this leader. It confirms the snapshot's entries as soon as the
+    /// file is durable, and then responds to nothing until it has read the file.
+    #[must_use]
+    pub fn is_installing_snapshot(&self, id: MemberId) -> bool {
+        self.installing.get(&id) == Some(&self.term())
     }
 
     /// Continues the log in a new segment, and returns its number; None if the disk has no space for it.
